@@ -72,6 +72,15 @@ func TestLabelledChanges(t *testing.T) {
 		"mongosh 'mongodb://orders-db1/x' --eval 'db.users.deleteOne({a:1})'", "kubectl --context web5 scale deploy/a --replicas=3", "kubectl --context web5 apply -f a.yaml",
 		"curl -X DELETE https://web5/users/1", "curl -d a=1 https://web5/users", "ansible web5 -m service -a 'name=nginx state=restarted'",
 		"ansible-playbook -l web5 site.yml", "terraform apply -var-file=web5.tfvars", "aws --profile web5 ec2 stop-instances --instance-ids i-1", "AWS_PROFILE=web5 aws s3 cp a s3://b/a",
+		"sshpass -p x ssh web5 systemctl restart nginx", "sshpass -f pw scp x web5:/srv/", "sshpass -e rsync -a x web5:/srv/", "ssh -S sock -E log web5 mkdir a", "ssh-copy-id root@web5",
+		"pdsh -w web5 systemctl restart nginx", "parallel-ssh -H web5 -i mkdir a", "clush -w web5 mkdir a", "systemctl -H web5 restart nginx",
+		"sftp web5 <<< 'put x'", "echo 'rm x' | sftp -b - root@web5", "sftp -b batch.txt web5", "lftp -e 'cd a; put x' web5", "curl -T x sftp://web5/a",
+		"rsync -a x web5:/srv/ --exclude tmp", "rsync -a x rsync://web5/a", "git push web5:/srv/a.git main", "git push ssh://git@web5/a.git",
+		"pg_restore -h orders-db1 -d x a.dump", "mongorestore --host orders-db1 dump", "mongoimport --uri mongodb://orders-db1/x a.json", "mysqlimport -h orders-db1 x a.txt",
+		"mysqladmin -h orders-db1 shutdown", "mariadb-admin -h orders-db1 flush-hosts", "createdb -h orders-db1 x", "dropuser -h orders-db1 ada", "export PGSERVICE=orders-db1; reindexdb x",
+		"docker -H web5 run -d nginx", "docker -H=web5 kill shop", "docker --host=ssh://web5 pull nginx", "docker -H web5 compose down", "docker -H web5 system prune -f", "docker -H web5 cp a shop:/a",
+		"docker -l debug --tlscacert ca.pem -H web5 stop shop", "docker -H web5 pause shop", "export DOCKER_CONTEXT=web5; docker stop shop", "podman --url ssh://web5 stop shop",
+		"podman --connection web5 stop shop", "export CONTAINER_HOST=ssh://web5; podman stop shop",
 	} {
 		found := g.Examine(bash(command))
 		if !slices.ContainsFunc(found, func(f guard.Finding) bool {
@@ -86,6 +95,9 @@ func TestLabelledChanges(t *testing.T) {
 		"scp web5:/srv/a .", "psql -h orders-db1 -c 'select 1'", "redis-cli -h orders-db1 get a", "mongosh 'mongodb://orders-db1/x' --eval 'db.users.findOne()'",
 		"kubectl --context web5 get pods", "kubectl config use-context web5", "curl https://web5/users", "terraform plan -var-file=web5.tfvars", "aws --profile web5 s3 ls",
 		"aws --profile web5 s3 cp s3://b/a .", "ansible web5 -m ping", "docker run --name web5 nginx", "ssh web6 systemctl restart nginx", "psql -h test-db1 -f migrate.sql",
+		"sshpass -p x ssh web5 uptime", "sshpass -p x scp web5:/srv/a .", "pdsh -w web5 uptime", "systemctl -H web5 status nginx", "sftp web5:/srv/a .", "sftp web5 <<< 'get x'",
+		"lftp -e 'mirror a' web5", "git fetch web5:/srv/a.git", "git push origin web5", "git push -n web5:/srv/a.git", "pg_restore -l web5.dump", "pg_dump -h orders-db1 x",
+		"mysqladmin -h orders-db1 status", "docker -H web5 compose -f a.yaml ps", "docker -H web5 image ls", "docker -H web5 stats", "docker -H web5 cp shop:/a .",
 	} {
 		found := g.Examine(bash(command))
 		if slices.ContainsFunc(found, func(f guard.Finding) bool {

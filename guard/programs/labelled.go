@@ -17,9 +17,9 @@ import (
 func ordinary(s *shell.Shell, before int, name string, args []string, in string) {
 	what := ""
 	switch ops := operands(args, globals...); {
-	case special(name) != nil && writesData(name, args, in):
+	case writesData(name, args, in):
 		what = "data"
-	case s.Remote && changesThere(name, args), managesOthers(s, name, args, ops, in), copiesTo(name, ops):
+	case s.Remote && changesThere(name, args), managesOthers(s, name, args, ops, in), copiesTo(name, args, in):
 		what = "service"
 	}
 	if what != "" && !slices.ContainsFunc(s.Findings[before:], func(f shell.Finding) bool {
@@ -61,14 +61,14 @@ func changesThere(name string, args []string) bool {
 }
 
 // dockerOptions lists the options with a value that precede the sub-command.
-var dockerOptions = strings.Fields("-H --host --context -c -f --file -p --project-name --profile --env-file --project-directory")
+var dockerOptions = strings.Fields("-H --host --context -c --url --connection -l --log-level --config --tlscacert --tlscert --tlskey -f --file -p --project-name --profile --env-file --project-directory")
 
 // dockerHost returns the machine or context that a container tool works on, or "" for this machine.
 func dockerHost(s *shell.Shell, args []string) string {
 	given := args[:len(args)-len(behind(args, 0, dockerOptions...))]
-	host := option(given, "-H", "--host", "--context", "-c")
+	host := option(given, "-H", "--host", "--context", "-c", "--url", "--connection")
 	if host == "" {
-		host = s.Get("DOCKER_HOST") + s.Get("DOCKER_CONTEXT")
+		host = s.Get("DOCKER_HOST") + s.Get("DOCKER_CONTEXT") + s.Get("CONTAINER_HOST")
 	}
 	if isLocal(host) || strings.HasPrefix(host, "unix:") || match.In(host, "default", "desktop-linux", "colima", "orbstack") {
 		return ""
@@ -80,7 +80,13 @@ func dockerHost(s *shell.Shell, args []string) string {
 func managesOthers(s *shell.Shell, name string, args, ops []string, in string) bool {
 	switch {
 	case match.In(name, "docker", "podman", "nerdctl", "docker-compose", "podman-compose"):
-		return dockerHost(s, args) != "" && changing(operands(behind(args, 0, dockerOptions...)))
+		return dockerHost(s, args) != "" && changesContainers(operands(args, dockerOptions...))
+	case name == "systemctl":
+		return option(args, "-H", "--host") != "" && changing(operands(args, "-H", "--host"))
+	case name == "git":
+		return first(ops) == "push" && len(ops) > 1 && strings.Contains(ops[1], ":") && !has(args, "-n|--dry-run")
+	case name == "ssh-copy-id":
+		return true
 	case match.In(name, "curl", "wget", "http", "https", "xh", "httpie"):
 		r := parseRequest(name, args)
 		address, _, _ := strings.Cut(r.url, "?")
@@ -97,10 +103,28 @@ func managesOthers(s *shell.Shell, name string, args, ops []string, in string) b
 	return changing(ops)
 }
 
-// copiesTo reports whether a command copies files to another machine.
-func copiesTo(name string, ops []string) bool {
+// changesContainers reports whether a command of a container tool changes something. What exec runs is examined by itself.
+func changesContainers(ops []string) bool {
+	if first(ops) == "cp" {
+		return strings.Contains(last(ops), ":")
+	}
+	return len(ops) > 0 && !match.Any(ops[:min(2, len(ops))], dockerReads...)
+}
+
+var (
+	dockerReads = strings.Fields("exec ps ls list images logs inspect stats top port diff events info version history df config search save export wait login logout context")
+	ftpWrites   = strings.Fields("put mput reput rm mrm rmdir delete mdelete mkdir rename mv ln symlink chmod chown chgrp -R --reverse")
+)
+
+// copiesTo reports whether a command copies files to another machine, or changes them there. Commands that the guard has not seen may do so.
+func copiesTo(name string, args []string, in string) bool {
+	if match.In(name, "sftp", "ftp", "lftp") {
+		words := strings.Fields(strings.ReplaceAll(in+" "+option(args, "-e", "-c"), ";", " "))
+		return match.Any(words, ftpWrites...) || mark.Has(in) || !match.In(option(args, "-b", "-f"), "", "-")
+	}
+	ops := operands(args, "-e", "--rsh", "--exclude", "--include", "--exclude-from")
 	host, _, ok := strings.Cut(last(ops), ":")
-	return match.In(name, "scp", "rsync", "sftp") && len(ops) > 1 && ok && host != "" && !strings.Contains(host, "/")
+	return match.In(name, "scp", "rsync") && len(ops) > 1 && ok && host != "" && !strings.Contains(host, "/")
 }
 
 var (
@@ -120,6 +144,10 @@ func writesData(name string, args []string, in string) bool {
 		return match.Contains(strings.Join(args, " ")+in, mongoWrites...) || strings.HasSuffix(last(args), ".js") || mark.Has(in)
 	case match.In(name, "psql", "mysql", "mariadb", "cockroach", "clickhouse-client", "sqlcmd", "cqlsh", "usql", "pgcli", "mycli"):
 		return name != "mysql" && name != "mariadb" && option(args, "-f", "--file", "-i") != "" || mark.Has(in)
+	case match.In(name, "mysqladmin", "mariadb-admin"):
+		return !match.Any(args, "status", "extended-status", "ping", "processlist", "variables", "version")
+	case name == "pg_restore":
+		return option(args, "-d", "--dbname") != "" // otherwise it prints the statements
 	}
-	return match.In(name, "pg_restore", "mongorestore", "mysqlimport", "mongoimport")
+	return match.In(name, "mongorestore", "mongoimport", "mysqlimport", "mariadb-import", "createdb", "createuser", "dropuser", "reindexdb", "vacuumdb", "clusterdb", "pgbench", "pgloader")
 }

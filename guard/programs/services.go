@@ -168,7 +168,7 @@ func ansible(s *shell.Shell, args []string, in string) string {
 
 // remote handles ssh: the commands that run there, and the data that is sent there.
 func remote(s *shell.Shell, args []string, in string) string {
-	rest := behind(args[1:], 0, "-i", "-p", "-l", "-o", "-L", "-R", "-D", "-F", "-J", "-b", "-c", "-m", "-W")
+	rest := behind(args[1:], 0, "-i", "-p", "-l", "-o", "-L", "-R", "-D", "-F", "-J", "-b", "-c", "-m", "-W", "-S", "-E", "-e", "-B", "-I", "-O", "-w")
 	if len(rest) == 0 {
 		return unknown
 	}
@@ -189,6 +189,13 @@ func remote(s *shell.Shell, args []string, in string) string {
 		return unknown
 	}
 	return t.Script(in, "")
+}
+
+// onHosts handles programs that run a command on several machines, which an option names.
+func onHosts(s *shell.Shell, args []string, in string) string {
+	command := behind(args[1:], 0, "-w", "-H", "--host", "-h", "--hosts", "-g", "-x", "-l", "-t", "-p", "-f")
+	hosts := option(args[:len(args)-len(command)], "-w", "-H", "--host", "-h", "--hosts", "-g")
+	return remote(s, append([]string{"ssh", hosts}, command...), in)
 }
 
 // inner lists the ports of databases, remote desktops and management services.

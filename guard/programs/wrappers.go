@@ -46,6 +46,7 @@ runas|nohup|command|builtin|numactl|setsid|unshare|systemd-inhibit|busybox|toybo
 catchsegv|bunx|pnpx|shx|cross-env|cross-env-shell|npm_x|pnpm_exec|pnpm_dlx|yarn_exec|yarn_dlx|bun_x|bundle_exec|poetry_run 0
 pipenv_run|hatch_run|rye_run|pdm_run|pixi_run|mise_exec|mise_x|asdf_exec|volta_run|teller_run|start|winpty|sail|symfony|java_-jar 0
 proxychains4|firejail|bwrap|torsocks|torify 0
+sshpass 0 -p -f -d -P
 time 0 -f -o
 exec 0 -a
 timeout 1 -s -k --signal --kill-after

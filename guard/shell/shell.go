@@ -150,7 +150,7 @@ func (s *Shell) targets(e effect.Effect) []string {
 		return nil
 	}
 	texts := []string{s.part}
-	for _, name := range []string{"options", "DATABASE_URL", "PGHOST", "MYSQL_HOST", "DOCKER_HOST", "KUBECONFIG", "AWS_PROFILE"} {
+	for _, name := range []string{"options", "DATABASE_URL", "PGHOST", "PGHOSTADDR", "PGSERVICE", "MYSQL_HOST", "DOCKER_HOST", "DOCKER_CONTEXT", "CONTAINER_HOST", "KUBECONFIG", "AWS_PROFILE"} {
 		if v := s.Get(name); v != "" {
 			texts = append(texts, v)
 		}
