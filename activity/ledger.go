@@ -273,7 +273,7 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 		r.Session = text(data, "session")
 	}
 	r.Person = cmp.Or(ownerOf(v, r.AgentID), r.Person) // the name in the proof is only the agent's claim
-	r.TookMillis, r.Proved = number(meta, "took_ms"), text(meta, "log", "digest")
+	r.TookMillis = number(meta, "took_ms")
 	r.decide(&receipt, meta, to)
 	r.ApprovedBy = ownerOf(v, r.Approver)
 	w.score(&receipt)
@@ -387,8 +387,6 @@ func (r *Row) addProof(of *Row) {
 		r.Approver = of.Approver
 	}
 	r.ApprovedBy = cmp.Or(of.ApprovedBy, r.ApprovedBy)
-	r.Proved = cmp.Or(of.Proved, r.Proved)
-	r.Changed = r.Proved != "" && r.Logged != "" && r.Proved != r.Logged
 	if of.Decision == client.CallStopped && r.Decision == client.CallAllowed { // the region refused the call for a reason that the hook did not know
 		r.Decision, r.Rule, r.Message = of.Decision, of.Rule, of.Message
 	}

@@ -25,9 +25,6 @@ type Row struct {
 	Head   string `json:"head,omitempty"`   // session head on which the call's result will build; empty after the result
 	Awaits string `json:"awaits,omitempty"` // call id that an approval would have; empty unless the call waits for one, or to be repeated
 
-	Logged string `json:"logged,omitempty"` // digest of the call's line in the machine's log
-	Proved string `json:"proved,omitempty"` // the same digest in the proof
-
 	Granted bool   `json:"granted,omitempty"` // approved, but not repeated yet
 	Used    string `json:"-"`                 // call id of the signed approval that this attempt used
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/client/testnode"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/pci"
 )
 
 // approve signs an approval of a waiting call with the key of the region's operator.
@@ -267,5 +269,31 @@ func TestIntroduce(t *testing.T) {
 	}
 	if got := story(ledger(t, n)); got != "open terminated" {
 		t.Errorf("the ledger has %s, want one session", got)
+	}
+}
+
+// TestResultOfAnApprovedCallIsProven changes the result of a call whose proof was made before it ran.
+func TestResultOfAnApprovedCallIsProven(t *testing.T) {
+	for result, event := range map[string]string{ResultDone: bashAfter("s1", "t2", askedCommand, wentWell), ResultUnknown: stop("s1")} {
+		n := region(t)
+		h := newHome(t, n.URL)
+		approve(t, n, h, waits(t, h, bashBefore("s1", "t1", askedCommand)), true)
+		tell(t, h, bashBefore("s1", "t2", askedCommand))
+		tell(t, h, event)
+		flush(t, h)
+		proofs := func(yield func(Entry, error) bool) {
+			for _, p := range slices.Backward(ledger(t, n)) {
+				if data, err := pci.FromGo(p.data); !yield(Entry{At: time.Now(), Data: data}, err) {
+					return
+				}
+			}
+		}
+		if same, differ, err := h.CompareLog(proofs); same != 2 || len(differ) != 0 || err != nil {
+			t.Errorf("%s: %d calls are the same, %v differ (%v); want 2 and none", result, same, differ, err)
+		}
+		h.log(&Record{ID: logged(t, h)[1].ID, Result: ResultFailed})
+		if _, differ, err := h.CompareLog(proofs); len(differ) != 1 || differ[0].What != "result" || err != nil {
+			t.Errorf("after %s was changed to failed, %v differ (%v); want the result", result, differ, err)
+		}
 	}
 }

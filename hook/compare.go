@@ -127,21 +127,27 @@ const (
 	Unproven = "missing in the ledger"
 )
 
-// CompareLog compares every call in the log with its proof. The caller passes the region's proofs, newest first. CompareLog reads
-// no more of them than it needs. It returns the number of calls whose proof says the same.
-func (h *Home) CompareLog(proofs iter.Seq2[Entry, error]) (same int, differ []Difference, err error) {
+// CompareLog compares the calls in the log with their proofs: all calls, or only those with the given ids. The caller passes the region's
+// proofs, newest first. CompareLog reads no more of them than it needs. It returns the number of calls whose proof says the same.
+func (h *Home) CompareLog(proofs iter.Seq2[Entry, error], only ...string) (same int, differ []Difference, err error) {
 	began := timeText(time.Now())
-	records, oldest := map[string]*Record{}, ""
+	records, oldest := map[string]*Record{}, began
+	wanted := func(id string) bool { return len(only) == 0 || slices.Contains(only, id) }
 	for r, err := range h.Records() {
 		if err != nil {
 			return 0, nil, err
 		}
+		if !wanted(r.ID) {
+			continue
+		}
 		if _, twice := records[r.ID]; twice {
 			differ = append(differ, Difference{r.ID, r.At, "twice in the log"})
 		}
-		records[r.ID], oldest = r, r.At
+		if records[r.ID], oldest = r, min(oldest, r.At); len(records) == len(only) {
+			break
+		}
 	}
-	if _, err := os.Stat(h.logFile(logFilesMax)); err != nil {
+	if _, err := os.Stat(h.logFile(logFilesMax)); err != nil && len(only) == 0 {
 		oldest = "" // no record was deleted because of its age
 	}
 	waiting, err := h.Unproven() // after the log and before the ledger, so that no record is missed on its way
@@ -157,7 +163,7 @@ func (h *Home) CompareLog(proofs iter.Seq2[Entry, error]) (same int, differ []Di
 			break
 		}
 		l := LoggedIn(e.Data)
-		if l.ID == "" || l.home != h.id() || l.At > began || l.At < oldest || seen[l.ID] {
+		if l.ID == "" || l.home != h.id() || l.At > began || l.At < oldest || seen[l.ID] || !wanted(l.ID) {
 			continue
 		}
 		first, seen[l.ID] = min(first, l.At), true

@@ -240,14 +240,22 @@ func (h *Home) results(n *note, e *agentcli.Event) ([]Step, error) {
 	if n.Changed {
 		r.Meta["input_changed"] = true // after this hook had judged the call
 	}
-	second, err := r.step()
 	if n.Session != "" {
+		step, err := n.outcome(r, result)
 		last, err2 := closing(nil)
-		return []Step{second, last}, errors.Join(err, err2)
+		return []Step{step, last}, errors.Join(err, err2)
 	}
 	n.Data.Observation = &observed
 	first, err1 := n.Data.step()
-	return []Step{first, second}, errors.Join(err1, err)
+	second, err2 := r.step()
+	return []Step{first, second}, errors.Join(err1, err2)
+}
+
+// outcome returns the step with the result of a call that is in the ledger already. The step names the call's line in the log, because
+// the call's own proof has no result to compare with.
+func (n *note) outcome(d *stepData, result string) (Step, error) {
+	d.Meta["log"], d.Meta["at"], d.Meta["result"] = n.Data.Meta["log"], n.At, result
+	return d.step()
 }
 
 // millis returns the time since the call was judged.
@@ -286,7 +294,7 @@ func (n *note) ending() (result, reason string) {
 // unresolved returns the step for a call without a reported result. It may have run or not, so the step only suspends the session.
 func (n *note) unresolved(result, reason string) (Step, error) {
 	if n.Session != "" {
-		return closing(nil)
+		return n.outcome(closingData(nil), result)
 	}
 	d, observed := n.Data, observedUnknown
 	d.To, d.Task, d.Observation = stateSuspended, "", &observed
@@ -296,12 +304,14 @@ func (n *note) unresolved(result, reason string) (Step, error) {
 }
 
 // closing returns the step that ends a session in the ledger.
-func closing(t *turn) (Step, error) {
+func closing(t *turn) (Step, error) { return closingData(t).step() }
+
+func closingData(t *turn) *stepData {
 	counts := map[string]int{}
 	if t != nil {
 		counts = map[string]int{"denied": t.Denied, "withheld": t.Withheld, "failed": t.Failed, "unknown": t.Unknown}
 	}
-	return transition(stateTerminated, "close_session", "session", counts, "Ends the session of an agent's turn.").step()
+	return transition(stateTerminated, "close_session", "session", counts, "Ends the session of an agent's turn.")
 }
 
 // toward returns the next state on the shortest path from one session state to another, or "" if there is none.

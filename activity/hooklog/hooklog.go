@@ -54,7 +54,7 @@ func add(w *activity.Writer, h *hook.Home, host string, r *hook.Record) error {
 		if _, known, err := w.FindRecord(r.ID); known || err != nil {
 			return err // somebody changed the file, so it is read again
 		}
-		row := &activity.Row{Record: r.ID, Awaits: r.Awaits, Logged: h.LogDigest(r), Call: client.Call{At: r.At, AgentID: h.Config.Name + "." + r.Agent, Agent: r.Agent, Subagent: r.SubagentType, Person: h.Config.Person,
+		row := &activity.Row{Record: r.ID, Awaits: r.Awaits, Call: client.Call{At: r.At, AgentID: h.Config.Name + "." + r.Agent, Agent: r.Agent, Subagent: r.SubagentType, Person: h.Config.Person,
 			Host: host, Effects: append([]effect.Effect{}, r.Effects...), Main: r.Main}}
 		if r.Approval != hook.ApprovalClick {
 			row.Used = r.Approval

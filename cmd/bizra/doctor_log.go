@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -25,13 +26,7 @@ const differencesShown = 5
 // checkLog compares the log of this machine with the proofs in the ledger.
 func checkLog(ctx context.Context, h *hook.Home) finding {
 	f := finding{Where: h.Dir, Check: "log", State: stateWarning}
-	c, err := client.New(client.Config{URLs: h.Config.Nodes, RetriesMax: -1, AttemptTimeout: reachWithin, Stale: true, UserAgent: "bizra/" + programVersion()})
-	if err != nil {
-		f.Text = "not compared with the ledger: " + err.Error()
-		return f
-	}
-	defer c.Close()
-	same, differ, err := h.CompareLog(proofsOf(ctx, c))
+	same, differ, err := compareLog(ctx, h)
 	if p, ok := errors.AsType[*client.Problem](err); ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden) {
 		f.Text, f.Do = "not compared with the ledger, because the region shows it only to its readers", "set BIZRA_READER_TOKEN to a reader token; `bizra log show ID` checks a single call without one"
 		return f
@@ -60,6 +55,37 @@ func checkLog(ctx context.Context, h *hook.Home) finding {
 		f.Do = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, somebody added them to " + tilde(h.Dir) + "/" + hook.FileLog
 	}
 	return f
+}
+
+// compareLog compares the calls with the given ids with their proofs, or all calls.
+func compareLog(ctx context.Context, h *hook.Home, only ...string) (same int, differ []hook.Difference, err error) {
+	c, err := client.New(client.Config{URLs: h.Config.Nodes, RetriesMax: -1, AttemptTimeout: reachWithin, Stale: true, UserAgent: "bizra/" + programVersion()})
+	if err != nil {
+		return 0, nil, err
+	}
+	defer c.Close()
+	return h.CompareLog(proofsOf(ctx, c), only...)
+}
+
+// markChanged marks the calls whose proofs say something else than the log. It marks none if the region does not show its ledger in time.
+func markChanged(ctx context.Context, h *hook.Home, calls []client.Call) {
+	byID := map[string]*client.Call{}
+	for i, c := range calls {
+		if strings.Trim(c.ID, "0123456789") != "" { // otherwise the id is that of an entry
+			byID[c.ID] = &calls[i]
+		}
+	}
+	if len(byID) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, reachWithin)
+	defer cancel()
+	_, differ, _ := compareLog(ctx, h, slices.Collect(maps.Keys(byID))...) // `bizra doctor` reports the error
+	for _, d := range differ {
+		if d.What != hook.Unproven { // it may be in the ledger of a team that the user has left
+			byID[d.ID].Changed = true
+		}
+	}
 }
 
 // proofsOf reads the proofs in a region's ledger, newest first. It believes the node: `bizra audit` checks the ledger itself.

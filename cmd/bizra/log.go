@@ -198,6 +198,9 @@ func runLog(cmd *cobra.Command, _ []string) (err error) {
 		return nil
 	}
 	addCommands(cmd, chosen)
+	if l, ok := from.(*localCalls); ok {
+		markChanged(cmd.Context(), l.home, chosen)
+	}
 	p := newLogPrinter(cmd)
 	if err := p.list(chosen...); err != nil {
 		return err

@@ -113,12 +113,33 @@ func localPages(cfg page.Config, calls *localCalls, err error) (page.Config, fun
 	if cfg.Region, err = pageClient(calls.home.Config.Nodes); err != nil {
 		return cfg, nil, errors.Join(err, calls.Close())
 	}
-	cfg.Calls, cfg.Approvals = calls, pageApprovals{calls.home}
+	cfg.Calls, cfg.Approvals = checkedCalls{calls}, pageApprovals{calls.home}
 	cfg.Unreachable = "Run `bizra up`, or `bizra status` to see why."
 	if document := filepath.Join(calls.home.Dir, dirRegion, node.FileDocument); exists(document) {
 		cfg.Document = tilde(document)
 	}
 	return cfg, func() error { cfg.Region.Close(); return calls.Close() }, nil
+}
+
+// checkedCalls marks the calls that somebody changed in the log.
+type checkedCalls struct{ *localCalls }
+
+func (c checkedCalls) List(ctx context.Context, q client.ActivityQuery) (*client.Activity, error) {
+	a, err := c.localCalls.List(ctx, q)
+	if err == nil {
+		markChanged(ctx, c.home, a.Calls)
+	}
+	return a, err
+}
+
+func (c checkedCalls) Get(ctx context.Context, id string) (*client.Call, error) {
+	call, err := c.localCalls.Get(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	one := []client.Call{*call}
+	markChanged(ctx, c.home, one)
+	return &one[0], nil
 }
 
 // pageClient returns a client with short timeouts, so that pages load quickly.
