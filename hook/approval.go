@@ -73,7 +73,7 @@ func (w *Waiting) Command() string {
 }
 
 // callID returns a digest of the agent, place, tool, input and effects of a call. It ignores the description of a shell command,
-// because agents word it differently each time.
+// because agents word it differently each time. It also ignores the machine's name, which may change while the call waits.
 func (h *Home) callID(w *Waiting) (string, error) {
 	members := map[string]pci.Value{}
 	for _, m := range w.Input.Members() {
@@ -82,7 +82,8 @@ func (h *Home) callID(w *Waiting) (string, error) {
 	if _, isCommand := members["command"]; isCommand {
 		delete(members, "description")
 	}
-	text, err := json.Marshal([]any{w.AgentID, w.Project, w.Folder, w.Tool, members, w.Effects}) // members are sorted
+	_, agent, _ := strings.Cut(w.AgentID, ".")
+	text, err := json.Marshal([]any{agent, w.Project, w.Folder, w.Tool, members, w.Effects}) // members are sorted
 	if err != nil {
 		return "", fmt.Errorf("identify a call: %w", err)
 	}
@@ -172,7 +173,7 @@ func (h *Home) WaitingCall(id string) (*Waiting, error) {
 	if err != nil { // a file that an agent wrote must not block other calls
 		return nil, fmt.Errorf("%w under the id %q: %w", ErrNotWaiting, id, err)
 	}
-	w.ID, w.Rule, w.Message = id, "", ""
+	w.ID, w.AgentID, w.Rule, w.Message = id, renamed(w.AgentID, h.Config.Name), "", ""
 	p := h.policyOrDefault()
 	if v := effect.Decide(p.Rules, w.Effects); v.Rule >= 0 {
 		w.Rule, w.Message = p.Rules[v.Rule].Name, p.Rules[v.Rule].Message

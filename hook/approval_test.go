@@ -297,3 +297,23 @@ func TestResultOfAnApprovedCallIsProven(t *testing.T) {
 		}
 	}
 }
+
+// TestCallsAcrossANewName renames the machine while one call waits and another runs.
+func TestCallsAcrossANewName(t *testing.T) {
+	n := region(t)
+	h := newHome(t, n.URL)
+	id := waits(t, h, bashBefore("s1", "t1", askedCommand)).ID
+	tell(t, h, bashBefore("s1", "t2", "ls"))
+	if _, err := h.Move(t.Context(), "a", "a", func(c *Config) { c.Name = "ada-vm2" }); err != nil {
+		t.Fatal(err)
+	}
+	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
+	w, err := h.WaitingCall(id)
+	if err = errors.Join(err, h.Check(w)); err != nil || w.AgentID != "ada-vm2.claude-code" {
+		t.Fatalf("the waiting call is %+v (%v), want one of the new agent", w, err)
+	}
+	approve(t, n, h, w, true) // the region knows the new agent only from the result of t2
+	if s := tell(t, h, bashBefore("s1", "t3", askedCommand)); s.out != "{}\n" {
+		t.Errorf("after the approval: %+v, want no opinion", s)
+	}
+}

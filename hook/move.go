@@ -97,13 +97,17 @@ func (h *Home) endTurns(ctx context.Context) error {
 func (h *Home) unsign(name string) (count int, err error) {
 	err = h.each(func(i *Item) error {
 		count++
-		if agent, ours := strings.CutPrefix(i.Agent, h.Config.Name+"."); ours {
-			i.Agent = name + "." + agent
-		}
+		i.Agent = renamed(i.Agent, name)
 		i.Signed, i.For, i.Tries, i.Problem, i.NotBefore = nil, "", 0, "", time.Time{}
 		return h.save(i, true)
 	})
 	return count, err
+}
+
+// renamed returns the agent_id of an agent after its machine got a name.
+func renamed(agentID, name string) string {
+	_, agent, _ := strings.Cut(agentID, ".")
+	return name + "." + agent
 }
 
 // changeKeys stores the keys of one region and restores those of another.

@@ -149,9 +149,9 @@ func (h *Home) correct(n *note, e *agentcli.Event) []byte {
 
 func (h *Home) putCall(ctx context.Context, cli string, n *note, key string, steps []Step, count func(*turn)) error {
 	return h.put(ctx, cli, func(t *turn, i *Item) (bool, error) {
-		i.Kind, i.Agent, i.Tool, i.Record, i.Steps, i.Pending = itemCall, n.Agent, n.Tool, n.Record, steps, key
+		i.Kind, i.Agent, i.Tool, i.Record, i.Steps, i.Pending = itemCall, renamed(n.Agent, h.Config.Name), n.Tool, n.Record, steps, key
 		if n.Session != "" {
-			i.Session = n.Session
+			i.Session, i.Agent = n.Session, n.Agent // only the agent that opened a session may continue it
 		}
 		t.Calls++
 		count(t)
