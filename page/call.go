@@ -34,7 +34,7 @@ func (h *Handler) call(q *request, id string, f *filter) (*callDetail, error) {
 	d := &callDetail{row: q.row(c, f), Back: f.with("/activity", "", ""), Story: words.Story(c)}
 	d.Pieces = piecesOf(c.Command, c.Part)
 	if d.Where = c.Folder; c.Host != "" {
-		d.Where = strings.TrimPrefix(c.Folder+" on "+c.Host, " ")
+		d.Where = strings.TrimPrefix(c.Folder+" on "+words.Machine(c), " ")
 	}
 	if c.Decision == client.CallWaiting && c.Approve != "" {
 		d.ApproveCommand = "bizra approve " + c.Approve

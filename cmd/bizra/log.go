@@ -329,7 +329,7 @@ func (p *logPrinter) list(calls ...client.Call) error {
 	now := time.Now()
 	for i := range calls {
 		c := &calls[i]
-		p.row(cmp.Or(c.Approve, c.ID), shortTime(timeOf(c), now), cmp.Or(shortFolder(c.Folder), c.Host), cmp.Or(c.Agent, c.AgentID), commandOf(c), mainEffect(c), outcome(c), c.Rule)
+		p.row(cmp.Or(c.Approve, c.ID), shortTime(timeOf(c), now), cmp.Or(shortFolder(c.Folder), words.Machine(c)), cmp.Or(c.Agent, c.AgentID), commandOf(c), mainEffect(c), outcome(c), c.Rule)
 	}
 	if first {
 		p.table.fit(p.width)

@@ -46,6 +46,14 @@ func Agent(c *client.Call) string {
 	return c.AgentID
 }
 
+// Machine returns the machine's name in the agent_id of an agent CLI. Unlike a host name, it is unique in a region, and the region checks it.
+func Machine(c *client.Call) string {
+	if c.Agent == "" {
+		return c.Host // [Agent] returns the whole agent_id
+	}
+	return strings.TrimSuffix(c.AgentID, "."+c.Agent)
+}
+
 func approvedBy(approver string) string {
 	if approver == client.ApprovalClick || approver == "" {
 		return "a person"
