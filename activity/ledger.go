@@ -274,13 +274,13 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 	}
 	r.Person = cmp.Or(ownerOf(v, r.AgentID), r.Person) // the name in the proof is only the agent's claim
 	r.TookMillis = number(meta, "took_ms")
-	r.decide(&receipt, meta, to)
+	r.decide(&receipt, data, to)
 	r.ApprovedBy = ownerOf(v, r.Approver)
 	w.score(&receipt)
 	if r.Decision == client.CallWaiting {
 		r.Awaits = text(meta, "awaits")
 	}
-	if to == session.Computing && receipt.Code == pci.Success {
+	if to == session.Computing && receipt.Code == pci.Success && r.Decision != client.CallStopped {
 		r.Head = receipt.Head
 		if receipt.Ruling != nil && receipt.Ruling.Approval == outcome.ApprovalSigned {
 			r.Used = text(data, "approval")
@@ -296,7 +296,10 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 	return w.Add(time.UnixMilli(e.TimeMillis), r)
 }
 
-func (r *Row) decide(receipt *fsm.Receipt, meta pci.Value, to session.State) {
+// decide sets the decision. If a hook judged the call by an older constitution than the region, the hook's decision says whether it ran.
+func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
+	meta, _ := data.Get("meta")
+	_, reported := data.Get("observation")
 	ruling := receipt.Ruling
 	if ruling != nil {
 		r.Rule, r.Main = ruling.Rule, &ruling.Effect
@@ -305,6 +308,8 @@ func (r *Row) decide(receipt *fsm.Receipt, meta pci.Value, to session.State) {
 	}
 	verdict := text(meta, "verdict")
 	switch {
+	case receipt.Code != pci.Success && ruling != nil && ruling.Decision != effect.Allow && reported && text(meta, "judged_by") != "":
+		r.Decision = client.CallObserved
 	case receipt.Code != pci.Success:
 		r.Decision, r.Message = client.CallStopped, receipt.Message()
 		if ruling != nil && ruling.Decision == effect.Ask {
@@ -313,6 +318,8 @@ func (r *Row) decide(receipt *fsm.Receipt, meta pci.Value, to session.State) {
 		if ruling == nil {
 			r.Rule = receipt.Reason
 		}
+	case verdict == "denied":
+		r.Decision, r.Rule = client.CallStopped, text(meta, "rule")
 	case ruling != nil && ruling.Approval != "":
 		r.Decision, r.Approver = client.CallApproved, ruling.Approver
 		if ruling.Approval == outcome.ApprovalClick {

@@ -14,17 +14,18 @@ import (
 type Judge struct {
 	guard *guard.Guard
 	rules []effect.Rule
+	hash  string
 }
 
 // NewJudge returns a judge for a policy.
 func NewJudge(p *Policy) *Judge {
-	return &Judge{guard: guard.New(guard.Config{Labels: p.Labels}), rules: p.Rules}
+	return &Judge{guard: guard.New(guard.Config{Labels: p.Labels}), rules: p.Rules, hash: p.Hash}
 }
 
 // NewLiveJudge returns a judge for calls on this machine. In doubtful cases it reads files, for example to find out whether work is
 // committed, where a link leads, or what a script does.
 func NewLiveJudge(p *Policy) *Judge {
-	return &Judge{guard: guard.New(guard.Config{Labels: p.Labels, Look: true}), rules: p.Rules}
+	return &Judge{guard: guard.New(guard.Config{Labels: p.Labels, Look: true}), rules: p.Rules, hash: p.Hash}
 }
 
 // Judgement is the decision about a tool call, with its reason.
@@ -35,6 +36,7 @@ type Judgement struct {
 	Part     string          // part of the call that the rule matched
 	Main     *effect.Effect  // effect that the rule matched, otherwise the most severe one; nil without effects
 	Effects  []effect.Effect // all effects, as the proof has them
+	Policy   string          // hash of the constitution that decided
 }
 
 // Judge decides about a tool call.
@@ -44,7 +46,7 @@ func (j *Judge) Judge(c guard.Call) Judgement {
 	for i, f := range findings {
 		all[i] = f.Effect
 	}
-	got := Judgement{Decision: effect.Allow, Effects: guard.Effects(findings)}
+	got := Judgement{Decision: effect.Allow, Effects: guard.Effects(findings), Policy: j.hash}
 	if len(all) > 0 {
 		got.Main = &all[0]
 	}

@@ -183,6 +183,7 @@ func (h *Home) newNote(e *agentcli.Event, j *Judgement, r *Record, at time.Time)
 		m["host"] = host
 	}
 	m["log"] = map[string]string{"id": r.ID, "digest": h.LogDigest(r)}
+	m["judged_by"] = j.Policy // the envelope names the constitution in force when it is submitted, which may be a newer one
 	if e.Directory != "" {
 		m["folder"] = h.keyed("folder", filepath.Clean(e.Directory)) // equal folders have equal digests
 	}

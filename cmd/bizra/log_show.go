@@ -121,9 +121,14 @@ func (s *shownCall) compare(e *fsm.Entry, now *federation.Document) {
 		return
 	}
 	hash := e.Envelope.Payload.PolicyHash
+	meta, _ := e.Envelope.Payload.Data.Get("meta")
+	judgedBy, _ := meta.Get("judged_by")
 	s.Rules = "constitution " + hash[:min(len(hash), 8)] + ", in force now"
 	if hash != now.Constitution.PolicyHash() {
 		s.Rules = "constitution " + hash[:min(len(hash), 8)] + ", replaced since: `bizra log --tool federation` lists the changes"
+	}
+	if old := judgedBy.String(); old != "" && old != hash {
+		s.Rules = "constitution " + old[:min(len(old), 8)] + " on the agent's machine; the region checked the record by " + s.Rules
 	}
 	if s.home == nil {
 		return
