@@ -31,13 +31,16 @@ The ledger is permanent, and other regions copy it. So submit replaces free text
 by its digest, and sends the text beside the envelope. The region keeps the text until an operator erases it with "bizra text". With
 --texts none, submit does not send the text. With --texts plain, the text stays in the envelope, and nobody can ever erase it.
 
+--sign-only can sign only one step of each session, and none of a session that is not open yet. A step names the hash of the step
+before it, which depends on the time and place of that step in the ledger.
+
 With --wait attested, submit prints a receipt once a quorum of the regions has signed the entry, or after --wait-timeout.
 
 The exit code is 3 if a proof was refused, and 1 if a proof was left undecided or was not attested in time.`,
 		Example: `  echo '{"action":"session.open","data":{"session":"s1"}}' | bizra submit --key agent.key
   bizra submit --key agent.key --agent-id builder steps.ndjson
   bizra submit --key agent.key --wait attested steps.ndjson
-  bizra submit --key agent.key --sign-only steps.ndjson > signed.ndjson
+  bizra submit --key agent.key --sign-only step.json > signed.ndjson
   bizra submit --node /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW… --key agent.key signed.ndjson`,
 		Args: takesAtMost("one file"),
 		RunE: runSubmit}
@@ -144,7 +147,7 @@ type submission struct {
 	labels   map[string][]string // from the constitution
 	heads    map[string]string
 	pending  [][]byte
-	waiting  map[string]bool // sessions with a transition in pending
+	waiting  map[string]bool // sessions with a proof that is not submitted yet
 
 	until *waiting
 	held  []client.Outcome // outcomes to print when they are attested
@@ -206,14 +209,14 @@ func (s *submission) add(ctx context.Context, item []byte) error {
 	if err != nil {
 		return err
 	}
+	if session != "" {
+		s.waiting[session] = true
+	}
 	if s.signOnly {
 		_, err := fmt.Fprintf(s.out, "%s\n", envelope)
 		return err
 	}
 	s.pending = append(s.pending, envelope)
-	if session != "" {
-		s.waiting[session] = true
-	}
 	if len(s.pending) >= client.BatchLinesMax {
 		return s.flush(ctx)
 	}
@@ -279,7 +282,7 @@ func (s *submission) known(ctx context.Context, p *client.Payload) (client.Conte
 	session := p.Session()
 	if s.waiting[session] {
 		if s.signOnly {
-			return known, fmt.Errorf("it builds on a step of session %s that is not submitted yet, so its state_hash is not known: submit them one after the other, or without --sign-only", session)
+			return known, fmt.Errorf("--sign-only cannot sign it: it builds on an earlier item of session %s, whose hash is known only after the region has recorded it: submit that item first, or leave out --sign-only", session)
 		}
 		if err := s.flush(ctx); err != nil {
 			return known, err
