@@ -198,6 +198,24 @@ func TestSettingsThatClaudeCodeRefuses(t *testing.T) {
 	}
 }
 
+// TestClaudeCodeIsAskedOnce: `claude doctor` takes more than a second, and each `bizra status` makes a plan.
+func TestClaudeCodeIsAskedOnce(t *testing.T) {
+	h, c, bin := testHook(t), Lookup(Claude), t.TempDir()
+	h.Home = t.TempDir()
+	path, asked := filepath.Join(c.folder(h.Env), "settings.json"), filepath.Join(bin, "asked")
+	t.Setenv("PATH", bin)
+	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(filepath.Join(bin, "claude"), []byte("#!/bin/sh\necho fine; printf x >>"+asked), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range []struct{ settings, want string }{{"{}", "x"}, {"{}", "x"}, {`{"model":"a"}`, "xx"}} {
+		err := os.WriteFile(path, []byte(step.settings), 0o600)
+		_, errPlan := c.PlanInstall(t.Context(), h)
+		if got, errRead := os.ReadFile(asked); errors.Join(err, errPlan, errRead) != nil || string(got) != step.want {
+			t.Errorf("with the settings %s, Claude Code was asked %d times (%v), want %d", step.settings, len(got), errors.Join(err, errPlan, errRead), len(step.want))
+		}
+	}
+}
+
 // TestHookOfAnotherHome: a trial with its own home changes nothing about the hook that guards the user, unless its program is gone.
 func TestHookOfAnotherHome(t *testing.T) {
 	t.Setenv("PATH", "") // no CLI is run
