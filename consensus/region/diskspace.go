@@ -20,6 +20,7 @@ const (
 	diskResumeShare    = 4                // proofs are accepted again with a quarter more than the minimum, to avoid switching back and forth
 	diskRetryAfter     = 30 * time.Second // sent to clients if no voter has enough space
 	diskMoveInterval   = 10 * time.Second // between searches for a voter with enough space
+	diskAskTimeout     = time.Second      // for each voter; short, because no proofs are accepted meanwhile
 )
 
 // Space is the free space of a file system.
@@ -113,7 +114,7 @@ func (r *Region) moveFromFullDisk(ctx context.Context) {
 	}
 	r.diskSpace.askedAt = time.Now()
 	for _, id := range r.otherVoters() {
-		if peer, err := r.ask(ctx, id); err != nil || peer.DiskLow {
+		if peer, err := r.ask(ctx, id, diskAskTimeout); err != nil || peer.DiskLow {
 			continue
 		}
 		r.cfg.Logger.Info("the disk is nearly full: transferring leadership", "peer", string(id))

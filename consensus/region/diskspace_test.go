@@ -146,3 +146,35 @@ func TestAVoterWithRoomComesToLead(t *testing.T) {
 		c.stop()
 	})
 }
+
+// A leader with a full disk accepts no proofs, so it must not wait long for a voter that does not answer.
+func TestASilentVoterDoesNotDelayTheTransfer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var full, silent atomic.Value // ids of voters
+		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
+			cfg.RPCTimeout = 5 * time.Second
+			cfg.FreeSpace = func(string) (Space, error) {
+				if full.Load() == id {
+					return Space{}, nil
+				}
+				return Space{1 << 40, 1 << 40}, nil
+			}
+			ask := cfg.AskPeer
+			cfg.AskPeer = func(ctx context.Context, of raft.ServerID) (Peer, error) {
+				if silent.Load() == of {
+					<-ctx.Done()
+					return Peer{}, ctx.Err()
+				}
+				peer, err := ask(ctx, of)
+				peer.DiskLow = false
+				return peer, err
+			}
+		})
+		c.start()
+		first := c.leader(10 * time.Second)
+		silent.Store(first.current().otherVoters()[0])
+		full.Store(first.id)
+		check.Eventually(t, 4*time.Second, "the leader to hand over", func() bool { return !first.current().IsLeader() })
+		c.stop()
+	})
+}

@@ -270,7 +270,7 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 			if !waiting[id] {
 				continue
 			}
-			peer, err := r.ask(ctx, id)
+			peer, err := r.ask(ctx, id, r.cfg.RPCTimeout)
 			switch {
 			case err != nil:
 				r.cfg.Logger.Debug("a founding voter does not answer yet", "peer", string(id), "error", err)
@@ -294,8 +294,8 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 	}
 }
 
-func (r *Region) ask(ctx context.Context, id raft.ServerID) (Peer, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.cfg.RPCTimeout)
+func (r *Region) ask(ctx context.Context, id raft.ServerID, timeout time.Duration) (Peer, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return r.cfg.AskPeer(ctx, id)
 }
