@@ -11,13 +11,13 @@ import (
 )
 
 func (s *Server) calls(r *http.Request, a args) (*reply, error) {
-	return s.fromIndex(r, func(ctx context.Context, certified int64) (any, error) {
+	return s.fromIndex(r, func(ctx context.Context, attested int64) (any, error) {
 		page, err := s.cfg.Activity.List(ctx, a.activity())
 		if err != nil {
 			return nil, err
 		}
 		for i := range page.Calls {
-			confirm(&page.Calls[i], certified)
+			confirm(&page.Calls[i], attested)
 		}
 		return page, nil
 	})
@@ -40,7 +40,7 @@ func (a args) activity() client.ActivityQuery {
 		Before: a.number(beforeParam, 0), After: a.number(afterParam, 0), Limit: a.limit()}
 }
 
-func (s *Server) fromIndex(r *http.Request, read func(ctx context.Context, certified int64) (any, error)) (*reply, error) {
+func (s *Server) fromIndex(r *http.Request, read func(ctx context.Context, attested int64) (any, error)) (*reply, error) {
 	if s.cfg.Activity == nil {
 		return nil, failf(http.StatusNotFound, "This node has no index of calls: it was started with --activity=false, or its log says why. Ask another node of the region.")
 	}
@@ -52,7 +52,7 @@ func (s *Server) fromIndex(r *http.Request, read func(ctx context.Context, certi
 		if err != nil {
 			return nil, err
 		}
-		size, err := v.CertifiedSize()
+		size, err := v.AttestedSize()
 		if err != nil {
 			return nil, err
 		}
@@ -71,17 +71,17 @@ func (s *Server) fromIndex(r *http.Request, read func(ctx context.Context, certi
 
 const indexPause = 5 * time.Second // pause for a client while the index is being rebuilt
 
-func confirm(c *client.Call, certified int64) {
-	c.Confirmed = c.Entry != nil && *c.Entry < certified
+func confirm(c *client.Call, attested int64) {
+	c.Confirmed = c.Entry != nil && *c.Entry < attested
 }
 
 func (s *Server) call(r *http.Request, a args) (*reply, error) {
-	return s.fromIndex(r, func(ctx context.Context, certified int64) (any, error) {
+	return s.fromIndex(r, func(ctx context.Context, attested int64) (any, error) {
 		c, err := s.cfg.Activity.Get(ctx, a[idParam])
 		if err != nil {
 			return nil, err
 		}
-		confirm(c, certified)
+		confirm(c, attested)
 		return c, nil
 	})
 }

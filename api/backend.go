@@ -69,6 +69,8 @@ type View interface {
 	Entries() int64
 	// CertifiedSize returns the number of certified entries.
 	CertifiedSize() (int64, error)
+	// AttestedSize returns the number of entries that other regions have checked.
+	AttestedSize() (int64, error)
 	Receipt(p Proof) (*client.Receipt, error)
 	// ReceiptAt returns the receipt of an entry, or nil if the entry has no proof.
 	ReceiptAt(index int64) (*client.Receipt, error)

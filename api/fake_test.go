@@ -212,6 +212,7 @@ type fakeView struct {
 func (v *fakeView) Entries() int64 { return v.size }
 
 func (v *fakeView) CertifiedSize() (int64, error) { return v.covers, nil }
+func (v *fakeView) AttestedSize() (int64, error)  { return v.covers, nil }
 
 // knows returns an error unless this is the one known proof, which is entry 7.
 func (v *fakeView) knows(p api.Proof) error {

@@ -109,7 +109,7 @@ func (s *Server) proofRoutes() []route {
 	submit.decides = true
 	return []route{
 		submit,
-		get("/v1/proofs/{id}", "Get the receipt of a proof on record", client.Receipt{}, s.receipt, waiting(proofID())...).or(http.StatusNotFound),
+		get("/v1/proofs/{id}", "Get the receipt of a proof on record", client.Receipt{}, s.receipt, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict),
 		read(s, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger", inclusion, proofID()).or(http.StatusNotFound),
 		get("/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"), s.bundle, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict),
 		get("/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"), s.texts, proofID(), consistency()).or(http.StatusNotFound),

@@ -92,6 +92,10 @@ func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
 			return nil, false, err
 		}
 		done, err := w.reached(v, *rec.Index+1)
+		if done && w.finality == client.FinalityAttested && rec.Finality != w.finality {
+			return nil, false, failf(http.StatusConflict, "The proof is committed, but it cannot be attested: the federation has no other region that could check it. "+
+				"Do not wait for that. `bizra bundle --wait` gets the region's own signature.")
+		}
 		return rec, done, err
 	})
 }

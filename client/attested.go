@@ -30,6 +30,7 @@ func reached(r *Receipt, finality string) bool {
 //
 // If the context ends first, the error matches [ErrNotYet], and the receipt is the last one seen, or nil.
 // A committed proof stays committed. It is attested as soon as a quorum of the regions has executed it.
+// A federation of one region attests nothing, so waiting for that returns an error.
 func (c *Client) Await(ctx context.Context, id, finality string) (*Receipt, error) {
 	if finality != FinalityCommitted && finality != FinalityAttested {
 		return nil, fmt.Errorf("wait for finality %q: it must be %s or %s", finality, FinalityCommitted, FinalityAttested)

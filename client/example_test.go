@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/bizra/bizra/client"
@@ -128,10 +129,14 @@ func ExampleClient_Await() {
 		fmt.Println("other regions cannot be reached: it stays committed, and is attested later")
 		return
 	}
-	fmt.Println(must(receipt, err).Finality)
+	if p, ok := errors.AsType[*client.Problem](err); ok && p.Status == http.StatusConflict {
+		fmt.Println("this federation has no other region")
+		return
+	}
+	fmt.Println(must(receipt, err).Finality) // attested
 	// Output:
 	// committed
-	// attested
+	// this federation has no other region
 }
 
 // Each receipt comes once and in order, beginning with the chosen entry, even if the connection breaks.

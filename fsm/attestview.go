@@ -45,7 +45,7 @@ func (v *View) Certified() (int64, error) {
 	return at.Next, err
 }
 
-// CertifiedSize returns the number of entries that are attested: those that the newest certificate covers.
+// CertifiedSize returns the number of entries that the newest certificate covers.
 func (v *View) CertifiedSize() (int64, error) {
 	next, err := v.Certified()
 	if err != nil || next == 0 {
@@ -56,6 +56,20 @@ func (v *View) CertifiedSize() (int64, error) {
 		return 0, err
 	}
 	return s.Size, nil
+}
+
+// AttestedSize returns the number of entries that other regions have checked. It is 0 in a federation of one region, which signs its
+// certificates alone.
+func (v *View) AttestedSize() (int64, error) {
+	size, err := v.CertifiedSize()
+	if err != nil || size == 0 {
+		return 0, err
+	}
+	doc, err := v.Document()
+	if err != nil || len(doc.Regions) == 1 {
+		return 0, err
+	}
+	return size, nil
 }
 
 // Certificate returns the certificate of one of this region's seals, or [ErrNotFound] if the seal has none of its own.

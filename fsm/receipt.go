@@ -34,23 +34,23 @@ func (r *Receipt) Accepted() bool { return r.Code == pci.Success }
 
 const receiptVersion = 1
 
-// Finality returns the proof's finality, one of the constants of package outcome. certifiedSize is the number of
-// entries that the newest certificate of the proof's region covers, or 0 if no certificate is known.
-func (r *Receipt) Finality(certifiedSize int64) string {
+// Finality returns the proof's finality, one of the constants of package outcome. attestedSize is that of
+// [View.AttestedSize], or 0 if it is not known.
+func (r *Receipt) Finality(attestedSize int64) string {
 	switch {
 	case !r.HasEntry:
 		return outcome.FinalityRefused
-	case r.Index < certifiedSize:
+	case r.Index < attestedSize:
 		return outcome.FinalityAttested
 	}
 	return outcome.FinalityCommitted
 }
 
-// Public returns the receipt in the form that clients get. certifiedSize is as in [Receipt.Finality].
-func (r *Receipt) Public(certifiedSize int64) *outcome.Receipt {
+// Public returns the receipt in the form that clients get. attestedSize is as in [Receipt.Finality].
+func (r *Receipt) Public(attestedSize int64) *outcome.Receipt {
 	shown := &outcome.Receipt{Version: receiptVersion, Digest: hexOf(r.Digest[:]), EnvelopeID: r.EnvelopeID, Code: r.Code, Name: r.Code.String(),
 		Reason: r.Reason, Message: r.Message(), Region: r.Region, Action: r.Action, AgentID: r.AgentID, Details: r.Details,
-		Finality: r.Finality(certifiedSize), Repeated: r.Repeated, PolicyHash: r.PolicyHash}
+		Finality: r.Finality(attestedSize), Repeated: r.Repeated, PolicyHash: r.PolicyHash}
 	if r.HasEntry {
 		shown.Index, shown.Time = &r.Index, outcome.Time(r.TimeMillis)
 	}

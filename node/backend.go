@@ -40,11 +40,11 @@ func (b backend) outcome(o *submit.Outcome) api.Outcome {
 	if o.Reject != nil {
 		return api.Outcome{Err: o.Reject}
 	}
-	certified := int64(0)
+	attested := int64(0)
 	if o.Receipt.Repeated {
-		certified = b.n.certifiedSize()
+		attested, _ = query(b.n, (*fsm.View).AttestedSize) // if it cannot be read, "committed" is true too
 	}
-	return api.Outcome{Receipt: o.Receipt.Public(certified)}
+	return api.Outcome{Receipt: o.Receipt.Public(attested)}
 }
 
 func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*client.Receipt, error) {

@@ -67,7 +67,7 @@ func (v *apiView) ReceiptAt(index int64) (*client.Receipt, error) {
 	if err != nil || !recorded {
 		return nil, err
 	}
-	size, err := v.CertifiedSize()
+	size, err := v.AttestedSize()
 	return r.Public(size), err
 }
 

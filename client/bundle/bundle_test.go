@@ -39,7 +39,7 @@ func Example() {
 	if err != nil {
 		panic(err)
 	}
-	receipt, err := c.SubmitAwait(ctx, proof.Canonical(), client.FinalityAttested)
+	receipt, err := c.Submit(ctx, proof.Canonical())
 	if err != nil {
 		panic(err)
 	}

@@ -42,7 +42,7 @@ func (t *Time) UnmarshalText(text []byte) error {
 const (
 	FinalityRefused   = "refused"   // the proof has no entry and changed nothing
 	FinalityCommitted = "committed" // the proof is an entry of the region's ledger, on the disks of a majority
-	FinalityAttested  = "attested"  // a certificate of a quorum of regions covers the entry
+	FinalityAttested  = "attested"  // a certificate of a quorum of regions covers the entry; never with one region
 )
 
 // Receipt is the result of one proof.
