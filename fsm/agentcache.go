@@ -38,10 +38,11 @@ func (s *agentCache) of(id string) *cachedAgent {
 }
 
 // agent returns an agent from the registry.
-func (m *Machine) agent(id string) (a Agent, found bool, err error) {
+func (m *Machine) agent(id string) (_ Agent, found bool, err error) {
 	if k := m.agents.byID[id]; k != nil && k.registry == m.agents.registry {
 		return k.agent, true, nil
 	}
+	var a Agent
 	if found, err = load(m.enc, m.txn, stateKeyOf(stateAgent, id), &a); found && err == nil {
 		k := m.agents.of(id)
 		k.agent, k.registry = a, m.agents.registry

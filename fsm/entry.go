@@ -9,7 +9,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-func hexOf(b []byte) string { return hex.EncodeToString(b) }
+// hexOf is [hex.EncodeToString] with one allocation instead of two for a hash.
+func hexOf(b []byte) string { return string(hex.AppendEncode(make([]byte, 0, 64), b)) }
 
 // Kinds of entries. Whatever changes the state is an entry. Seals, votes and certificates are not.
 const (

@@ -68,9 +68,9 @@ func (e *Entry) Erasure() (erased Erasure, ok bool) {
 // eraseTexts records which texts to erase. It refuses an unknown session or agent, which may be a typing error.
 func (m *Machine) eraseTexts(j *judgement) error {
 	if id := j.act.erase.Session; id != "" {
-		if _, _, found, err := loadSession(m.enc, m.txn, id); err != nil {
+		if rec, _, err := m.session(id); err != nil {
 			return err
-		} else if !found {
+		} else if rec == nil {
 			return refuse(pci.RejectInvariantFailed, session.ReasonSessionUnknown)
 		}
 	}

@@ -92,7 +92,7 @@ func (j *judgement) observation() float64 {
 
 // observe adds the transition's observation to the session's unit, which it returns.
 func (m *Machine) observe(j *judgement, rec *sessionRecord) (ntu.Unit, error) {
-	defer m.layer(LayerNTU)()
+	defer m.leave(m.enter(LayerNTU))
 	u, err := rec.unit()
 	if err != nil {
 		return u, fmt.Errorf("read the unit of session %q: %w", rec.Session.ID, err)
@@ -136,7 +136,7 @@ func FatePolicy(con *constitution.Constitution) (fate.Policy, error) {
 // judgeFate is the gate FATE. It applies the constitution's rules first and the scores second. It judges only
 // transitions, because other actions declare no operation.
 func (m *Machine) judgeFate(j *judgement) error {
-	defer m.layer(LayerFATE)()
+	defer m.leave(m.enter(LayerFATE))
 	if err := m.judgeRules(j); err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (m *Machine) judgeFate(j *judgement) error {
 // chargeBudget is the gate BUDGET. A standard step into computing gets a new budget; other steps continue with the budget of
 // the tip that they extend. Then chargeBudget charges what the step used.
 func (m *Machine) chargeBudget(j *judgement, rec *sessionRecord, u *ntu.Unit) error {
-	defer m.layer(LayerBudget)()
+	defer m.leave(m.enter(LayerBudget))
 	st := &j.act.step
 	left := rec.budgetOf(st.StateHash)
 	if st.Type == session.Merge {

@@ -26,24 +26,35 @@ func stepKey(id string, number uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(b, 0), number/stepEvery)
 }
 
-// loadSession reads a session and the index of the newest entry that changed it. found is false if there is no such
-// session.
-func loadSession(e encoding, g store.Getter, id string) (rec sessionRecord, index int64, found bool, err error) {
+// loadSession reads a session and the index of the newest entry that changed it. rec is nil if there is no such session.
+func loadSession(e encoding, g store.Getter, id string) (rec *sessionRecord, index int64, err error) {
 	b, err := g.Get(sessionKey(id))
 	if errors.Is(err, store.ErrNotFound) {
-		return rec, 0, false, nil
+		return nil, 0, nil
 	}
 	if err == nil {
 		index, err = entryIndex(b)
 	}
 	if err != nil {
-		return rec, 0, false, fmt.Errorf("look up session %q: %w", id, err)
+		return nil, 0, fmt.Errorf("look up session %q: %w", id, err)
 	}
-	found, err = load(e, g, numbered(keyRecord, index), &rec)
+	rec = new(sessionRecord)
+	found, err := load(e, g, numbered(keyRecord, index), rec)
 	if err == nil && (!found || rec.Session.ID != id) {
 		err = fmt.Errorf("%w: entry %d does not have the record of session %q", ErrDiverged, index, id)
 	}
-	return rec, index, found, err
+	return rec, index, err
+}
+
+// session is [loadSession] for the machine, which has the sessions that changed recently in memory.
+func (m *Machine) session(id string) (rec *sessionRecord, index int64, err error) {
+	b, ok := m.sessions.get([]byte(id))
+	if !ok {
+		return loadSession(m.enc, m.txn, id)
+	}
+	rec = new(sessionRecord)
+	index, err = entryIndex(b[:8])
+	return rec, index, errors.Join(err, m.enc.dec.Unmarshal(b[8:], rec))
 }
 
 func entryIndex(b []byte) (int64, error) {
@@ -68,7 +79,7 @@ func (m *Machine) putSession(j *judgement, rec *sessionRecord, previous int64) e
 		return fmt.Errorf("encode session %q: %w", rec.Session.ID, err)
 	}
 	last, hash := rec.Session.Last, sha256.Sum256(record)
-	j.out.Head, j.out.State, j.out.Record = last.Hash.String(), last.State.String(), hexOf(hash[:])
+	j.out.Head, j.out.State, j.out.Record = hexOf(last.Hash[:]), last.State.String(), hexOf(hash[:])
 	j.change = &change{rec.Session.ID, record, previous, rec.Session.Nodes - 1}
 	return nil
 }
@@ -81,8 +92,9 @@ func (m *Machine) writeChange(c *change, index int64, r *row) {
 		m.txn.Set(numbered(keyRecord, index), nil)
 		return
 	}
-	r.previous, r.number = c.previous, uint32(c.number)     //nolint:gosec // a ledger has fewer entries
-	at := binary.BigEndian.AppendUint64(nil, uint64(index)) //nolint:gosec // never negative
+	r.previous, r.number = c.previous, uint32(c.number)                                  //nolint:gosec // a ledger has fewer entries
+	at := binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(c.record)), uint64(index)) //nolint:gosec // never negative
+	m.sessions.put([]byte(c.id), append(at, c.record...))
 	m.txn.Set(numbered(keyRecord, index), c.record)
 	m.txn.Set(sessionKey(c.id), at)
 	if c.number > 0 {
@@ -191,11 +203,11 @@ func (v *View) Session(id string) (*SessionState, error) {
 }
 
 func (v *View) session(id string) (*sessionRecord, int64, error) {
-	r, index, found, err := loadSession(v.enc, v.snap, id)
-	if err == nil && !found {
+	r, index, err := loadSession(v.enc, v.snap, id)
+	if err == nil && r == nil {
 		err = fmt.Errorf("session %q: %w", id, ErrNotFound)
 	}
-	return &r, index, err
+	return r, index, err
 }
 
 // Sessions lists sessions whose ids come after the given one, sorted by id. It returns at most countMax and [PageMax].

@@ -62,8 +62,9 @@ type Machine struct {
 	activity     *activity
 	nonces       nonces
 	names        *names
-	recent       []uint64 // names of the digests of the newest entries, which names does not have yet, in order
+	recent       []row // of the newest entries, which names does not have yet, in order
 	cache        *recordCache
+	sessions     generations // by id: the index of the session's newest entry in 8 bytes, then its record
 	agents       agentCache
 	clock        int64                // of the leader, according to the current command or entry, in Unix milliseconds
 	current      judgement            // the current proof; reused to save allocations
@@ -134,7 +135,7 @@ func (m *Machine) reload() (err error) {
 	m.txn.Reset()
 	m.scratch.Reset()
 	m.cache.clear()
-	m.agents = newAgentCache()
+	m.sessions, m.agents = newGenerations(cacheRecordsMax), newAgentCache()
 	m.meta, m.head, m.pending, m.adopting, m.market = meta{}, head{}, map[string]bool{}, nil, nil
 	m.doc, m.region, m.constitution, m.rules, m.limits, m.docKeys = nil, nil, nil, nil, pci.Thresholds{}, nil
 	if m.log, err = ledger.Open(m.st); err != nil {
@@ -386,9 +387,7 @@ func (m *Machine) write(marks []store.Write) error {
 	if err := m.st.Commit(writes); err != nil {
 		return fmt.Errorf("commit to the store: %w", err)
 	}
-	if err := m.nameEntries(); err != nil {
-		return err
-	}
+	m.nameEntries()
 	for i := range marks {
 		m.pending[string(marks[i].Key[1:])] = true
 	}

@@ -91,28 +91,25 @@ func (n *names) extend(r store.Reader, size int64) error {
 	if from >= to {
 		return nil
 	}
-	err := scanRows(r, from, to, func(index int64, row *row) error {
-		if index%namedEvery == 0 {
-			n.grow(index / namedEvery)
-		}
-		if row.proof {
-			n.add(index, entryName{nameDigest, row.digest})
-			n.add(index, entryName{nameEnvelopeID, row.envelopeID})
-		}
+	return scanRows(r, from, to, func(index int64, row *row) error {
+		n.addRow(index, row)
 		return nil
 	})
-	if err == nil {
-		n.size.Store(to)
-	}
-	return err
 }
 
-// grow makes room for a group.
-func (n *names) grow(group int64) {
+// addRow adds the next entry. Searches see it when its group is complete.
+func (n *names) addRow(index int64, r *row) {
 	blocks := *n.blocks.Load()
-	if block, words, _ := placeOf(group); block == len(blocks) {
-		blocks = append(blocks[:block:block], &nameBlock{words, make([]atomic.Uint64, nameRows*words), make([]byte, 64*words*int64(nameKinds)*namedEvery)})
-		n.blocks.Store(&blocks)
+	if block, words, _ := placeOf(index / namedEvery); block == len(blocks) {
+		grown := append(blocks[:block:block], &nameBlock{words, make([]atomic.Uint64, nameRows*words), make([]byte, 64*words*int64(nameKinds)*namedEvery)})
+		n.blocks.Store(&grown)
+	}
+	if r.proof {
+		n.add(index, entryName{nameDigest, r.digest})
+		n.add(index, entryName{nameEnvelopeID, r.envelopeID})
+	}
+	if (index+1)%namedEvery == 0 {
+		n.size.Store(index + 1)
 	}
 }
 
@@ -208,12 +205,12 @@ func (es entries) findNamed(covered int64, name entryName, is func(*Entry) bool)
 	return nil, ErrNotFound
 }
 
-// entryOf returns the entry that records the proof of a digest, or [ErrNotFound]. The names of the newest entries are kept in memory,
+// entryOf returns the entry that records the proof of a digest, or [ErrNotFound]. The rows of the newest entries are kept in memory,
 // so that a client that repeats recorded proofs cannot make the region search rows.
 func (m *Machine) entryOf(digest [32]byte) (*Entry, error) {
 	es, covered, name := m.entries(), m.names.size.Load(), nameOf(digest[:])
 	for i, recent := range slices.Backward(m.recent) {
-		if recent != name {
+		if recent.digest != name {
 			continue
 		}
 		if e, err := es.entry(covered + int64(i)); err != nil || isProof(digest)(e) {
@@ -224,23 +221,20 @@ func (m *Machine) entryOf(digest [32]byte) (*Entry, error) {
 }
 
 // nameEntries adds committed entries to the names, once there are enough of them.
-func (m *Machine) nameEntries() error {
-	before := m.names.size.Load()
-	if before == named(m.log.Size()) {
-		return nil
+func (m *Machine) nameEntries() {
+	from := m.names.size.Load()
+	complete := m.recent[:named(m.log.Size())-from]
+	for i := range complete {
+		m.names.addRow(from+int64(i), &complete[i])
 	}
-	if err := m.names.extend(m.st, m.log.Size()); err != nil {
-		return err
-	}
-	m.recent = slices.Delete(m.recent, 0, int(m.names.size.Load()-before))
-	return nil
+	m.recent = slices.Delete(m.recent, 0, len(complete))
 }
 
-// loadRecent reads the names of the entries that the filters do not cover.
+// loadRecent reads the rows of the entries that the filters do not cover.
 func (m *Machine) loadRecent() error {
 	m.recent = m.recent[:0]
 	return scanRows(m.st, m.names.size.Load(), m.log.Size(), func(_ int64, r *row) error {
-		m.recent = append(m.recent, r.digest)
+		m.recent = append(m.recent, *r)
 		return nil
 	})
 }

@@ -38,14 +38,16 @@ func Layers() (all []Layer) {
 	return all
 }
 
-// layer tells the observer that a layer begins. The returned function tells it that the layer ends.
-func (m *Machine) layer(l Layer) func() {
-	o := m.cfg.Observer
-	if o == nil {
-		return noop
+// enter tells the observer that a layer begins. Use it as in defer m.leave(m.enter(l)).
+func (m *Machine) enter(l Layer) Layer {
+	if m.cfg.Observer != nil {
+		m.cfg.Observer.Enter(l)
 	}
-	o.Enter(l)
-	return func() { o.Leave(l) }
+	return l
 }
 
-func noop() {}
+func (m *Machine) leave(l Layer) {
+	if m.cfg.Observer != nil {
+		m.cfg.Observer.Leave(l)
+	}
+}

@@ -55,8 +55,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 	if err == nil {
 		err = m.settleDue(j.at.log)
 	}
-	var rej *pci.Reject
-	if errors.As(err, &rej) {
+	if rej, ok := errors.AsType[*pci.Reject](err); ok {
 		rec.Code, rec.Reason, rec.Agent = rej.Code, rej.Detail, j.limited
 		return rec, nil
 	}
@@ -64,8 +63,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 		return rec, err
 	}
 	limited, err := m.decide(j, res)
-	var bare unrecorded
-	if errors.As(err, &bare) {
+	if bare, ok := errors.AsType[unrecorded](err); ok {
 		rec.Code, rec.Reason = bare.reject.Code, bare.reject.Detail
 		return rec, nil
 	}
@@ -90,13 +88,12 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 func (m *Machine) decide(j *judgement, res *Result) (limited bool, err error) {
 	j.out = outcome.Proof{Details: outcome.Details{Session: j.act.step.Session}}
 	err = m.judge(j)
-	var rej *pci.Reject
-	var bare unrecorded
-	switch {
-	case errors.As(err, &bare):
+	rej, refused := errors.AsType[*pci.Reject](err)
+	switch _, bare := errors.AsType[unrecorded](err); {
+	case bare:
 		m.scratch.Reset()
 		return false, err
-	case errors.As(err, &rej):
+	case refused:
 		m.scratch.Reset()
 		setRefusal(&j.out, rej)
 		j.change = nil
@@ -138,7 +135,7 @@ func (m *Machine) recordConduct(j *judgement) error {
 	if !j.onRecord() {
 		return nil
 	}
-	defer m.layer(LayerConduct)()
+	defer m.leave(m.enter(LayerConduct))
 	c := j.conduct
 	measured, value := j.measured()
 	if j.out.Code == pci.Success && j.act.step.To == session.Failed {
@@ -329,7 +326,7 @@ func (m *Machine) checkOperators(j *judgement) error {
 
 // checkClaims runs the gates IHSAN, SNR and POLICY.
 func (m *Machine) checkClaims(j *judgement) error {
-	defer m.layer(LayerClaims)()
+	defer m.leave(m.enter(LayerClaims))
 	if err := j.env.CheckScores(m.limits); err != nil {
 		reason := reasonIhsan
 		if pci.CodeOf(err) == pci.RejectSNRBelowMin {
@@ -371,7 +368,7 @@ func (m *Machine) countRefusal(key [32]byte, rej *pci.Reject, t int64) (limited 
 
 // append appends an entry to the ledger, with its row and its change of a session. It also advances log time.
 func (m *Machine) append(e *Entry, c *change) (Receipt, error) {
-	defer m.layer(LayerLedger)()
+	defer m.leave(m.enter(LayerLedger))
 	e.AheadMillis = e.TimeMillis - m.clock
 	m.written = e.AppendCanonical(m.written[:0])
 	if _, err := m.log.Append(m.txn, m.written); err != nil {
@@ -384,7 +381,7 @@ func (m *Machine) append(e *Entry, c *change) (Receipt, error) {
 	m.writeChange(c, e.Index, &r)
 	m.row = r.appendTo(m.row[:0])
 	m.txn.Set(numbered(keyRow, e.Index), m.row)
-	m.recent = append(m.recent, r.digest)
+	m.recent = append(m.recent, r)
 	before := m.head.TimeMillis
 	m.head.TimeMillis, m.head.AheadMillis = e.TimeMillis, e.AheadMillis
 	if e.Envelope == nil {

@@ -1,11 +1,13 @@
 package fsm
 
 import (
+	"bytes"
+
 	"github.com/bizra/bizra/fsm/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// Limits of one generation of [cacheRecords]. The tree may have more records, because its nodes are small and a seal of a
+// Limits of one of the [generations]. The tree may have more records, because its nodes are small and a seal of a
 // large state reads several of them for each changed key.
 const (
 	cacheRecordsMax     = 16 << 10
@@ -17,92 +19,100 @@ const (
 // store.
 type recordCache struct {
 	st    store.Getter
-	state cacheRecords // each proof of an agent reads the agent and its session again
-	tree  cacheRecords // each seal reads the upper nodes again
-}
-
-// cacheRecords is a cache with two generations. When the young one is full, it replaces the old one.
-type cacheRecords struct {
-	young, old map[string][]byte
-	bytes      int // in young
-	max        int // records in young
+	state generations
+	tree  generations // each seal reads the upper nodes again
 }
 
 func newRecordCache(st store.Getter) *recordCache {
-	h := &recordCache{st: st}
-	h.clear()
-	return h
+	c := &recordCache{st: st}
+	c.clear()
+	return c
 }
 
-func (h *recordCache) clear() {
-	h.state, h.tree = newCacheRecords(cacheRecordsMax), newCacheRecords(cacheTreeRecordsMax)
-}
-
-func newCacheRecords(most int) cacheRecords {
-	return cacheRecords{max: most, young: map[string][]byte{}, old: map[string][]byte{}}
+func (c *recordCache) clear() {
+	c.state, c.tree = newGenerations(cacheRecordsMax), newGenerations(cacheTreeRecordsMax)
 }
 
 // records returns the cache for a key, or nil if records of its kind are not cached.
-func (h *recordCache) records(key []byte) *cacheRecords {
+func (c *recordCache) records(key []byte) *generations {
 	switch key[0] {
-	case keyState, keySession, keyRecord:
-		return &h.state
+	case keyState:
+		return &c.state
 	case prefixtree.KeyPrefix:
-		return &h.tree
+		return &c.tree
 	}
 	return nil
 }
 
 // Get implements [store.Getter].
-func (h *recordCache) Get(key []byte) ([]byte, error) {
-	r := h.records(key)
-	if r == nil {
-		return h.st.Get(key)
+func (c *recordCache) Get(key []byte) (value []byte, err error) {
+	g := c.records(key)
+	if g == nil {
+		return c.st.Get(key)
 	}
-	b, ok := r.young[string(key)]
+	value, ok := g.get(key)
 	if !ok {
-		if b, ok = r.old[string(key)]; !ok {
-			var err error
-			if b, err = h.st.Get(key); err != nil {
-				return nil, err
-			}
+		if value, err = c.st.Get(key); err != nil {
+			return nil, err
 		}
-		r.put(key, b)
+		g.put(key, value)
 	}
-	return append(make([]byte, 0, len(b)), b...), nil
-}
-
-func (r *cacheRecords) put(key, value []byte) {
-	if len(r.young) >= r.max || r.bytes >= cacheBytesMax {
-		r.old, r.young, r.bytes = r.young, make(map[string][]byte, len(r.young)), 0
-	}
-	was, again := r.young[string(key)]
-	if r.bytes += len(value) - len(was); !again {
-		r.bytes += len(key)
-	}
-	r.young[string(key)] = value
-}
-
-func (r *cacheRecords) remove(key []byte) {
-	delete(r.old, string(key))
-	if was, ok := r.young[string(key)]; ok {
-		r.bytes -= len(key) + len(was)
-		delete(r.young, string(key))
-	}
+	return append([]byte{}, value...), nil
 }
 
 // committed updates the cache after a commit.
-func (h *recordCache) committed(writes []store.Write) {
-	for i := range writes {
-		w := &writes[i]
-		r := h.records(w.Key)
-		switch {
-		case r == nil:
+func (c *recordCache) committed(writes []store.Write) {
+	for _, w := range writes {
+		switch g := c.records(w.Key); {
+		case g == nil:
 		case w.Delete:
-			r.remove(w.Key)
+			g.remove(w.Key)
 		default:
-			delete(r.old, string(w.Key))
-			r.put(w.Key, append(make([]byte, 0, len(w.Value)), w.Value...))
+			g.put(w.Key, bytes.Clone(w.Value))
 		}
+	}
+}
+
+// generations is a cache with two generations. When the young one is full, it replaces the old one. A value in the young one
+// hides a value in the old one.
+type generations struct {
+	young, old map[string][]byte
+	bytes      int // in young
+	max        int // records in young
+}
+
+func newGenerations(recordsMax int) generations {
+	return generations{max: recordsMax, young: map[string][]byte{}, old: map[string][]byte{}}
+}
+
+// get returns a value, which the caller must not change.
+func (g *generations) get(key []byte) (value []byte, ok bool) {
+	if value, ok = g.young[string(key)]; ok {
+		return value, true
+	}
+	if value, ok = g.old[string(key)]; ok {
+		g.put(key, value)
+	}
+	return value, ok
+}
+
+// put keeps value, which the caller must not change afterwards.
+func (g *generations) put(key, value []byte) {
+	if len(g.young) >= g.max || g.bytes >= cacheBytesMax {
+		clear(g.old)
+		g.old, g.young, g.bytes = g.young, g.old, 0
+	}
+	was, again := g.young[string(key)]
+	if g.bytes += len(value) - len(was); !again {
+		g.bytes += len(key)
+	}
+	g.young[string(key)] = value
+}
+
+func (g *generations) remove(key []byte) {
+	delete(g.old, string(key))
+	if was, ok := g.young[string(key)]; ok {
+		g.bytes -= len(key) + len(was)
+		delete(g.young, string(key))
 	}
 }

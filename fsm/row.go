@@ -54,7 +54,7 @@ func rowOf(e *Entry) (r row, err error) {
 	}
 	digest := e.Envelope.Digest()
 	r.proof, r.digest, r.nonce = true, nameOf(digest[:]), hashedName(e.Envelope.Nonce[:])
-	r.envelopeID = hashedName([]byte(e.Envelope.EnvelopeID))
+	r.envelopeID = hashedName(append(make([]byte, 0, 36), e.Envelope.EnvelopeID...))
 	if e.Outcome.Head == "" {
 		return r, nil
 	}
@@ -139,9 +139,9 @@ func scanRows(r store.Reader, from, to int64, visit func(index int64, r *row) er
 }
 
 func eachRow(from int64, visit func(index int64, r *row) error) func(key, value []byte) error {
-	return func(_, value []byte) error {
-		r, err := parseRow(value)
-		if err == nil {
+	var r row
+	return func(_, value []byte) (err error) {
+		if r, err = parseRow(value); err == nil {
 			err = visit(from, &r)
 		}
 		from++

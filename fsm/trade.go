@@ -134,7 +134,7 @@ func (m *Machine) checkSupply(next *federation.Document) error {
 
 // applyTrade applies a market action.
 func (m *Machine) applyTrade(j *judgement) error {
-	defer m.layer(LayerMarket)()
+	defer m.leave(m.enter(LayerMarket))
 	mk, err := m.openMarket()
 	if err != nil {
 		return err
@@ -165,7 +165,7 @@ func (m *Machine) checkLicences(j *judgement) error {
 	if needs.quantity == 0 {
 		return nil
 	}
-	defer m.layer(LayerMarket)()
+	defer m.leave(m.enter(LayerMarket))
 	mk, err := m.openMarket()
 	if err != nil {
 		return err
@@ -199,9 +199,9 @@ func epochOf(h *market.Head, s *market.Settlement) *outcome.Epoch {
 }
 
 func (m *Machine) settle(mk *market.Market, t int64) error {
-	leave := m.layer(LayerMarket)
+	m.enter(LayerMarket)
 	settled, err := mk.Epoch(t)
-	leave()
+	m.leave(LayerMarket)
 	if err != nil {
 		return fmt.Errorf("settle the market: %w", err)
 	}

@@ -18,18 +18,18 @@ func refuse(code pci.Code, reason string) error { return &pci.Reject{Code: code,
 // and BUDGET, and checks licences.
 func (m *Machine) applySession(j *judgement) error {
 	st := &j.act.step
-	rec, newest, found, err := loadSession(m.enc, m.txn, st.Session)
+	rec, newest, err := m.session(st.Session)
 	if err != nil {
 		return err
 	}
 	st.Index = m.log.Size()
 	if st.Type == session.Genesis {
-		return m.openSession(j, found)
+		return m.openSession(j, rec != nil)
 	}
-	s := &rec.Session
-	if !found {
+	if rec == nil {
 		return refuse(pci.RejectStateMismatch, session.ReasonSessionUnknown)
 	}
+	s := &rec.Session
 	if err := s.MayMove(st.Agent); err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func (m *Machine) applySession(j *judgement) error {
 	transition := j.act.name == ActionSessionTransition
 	var unit ntu.Unit
 	if transition {
-		if unit, err = m.observe(j, &rec); err != nil {
+		if unit, err = m.observe(j, rec); err != nil {
 			return err
 		}
 		if err := m.judgeFate(j); err != nil {
@@ -50,7 +50,7 @@ func (m *Machine) applySession(j *judgement) error {
 	if err != nil {
 		return err
 	}
-	if err := m.chargeBudget(j, &rec, &unit); err != nil {
+	if err := m.chargeBudget(j, rec, &unit); err != nil {
 		return err
 	}
 	if err := m.checkLicences(j); err != nil {
@@ -69,11 +69,11 @@ func (m *Machine) applySession(j *judgement) error {
 			return fmt.Errorf("keep the unit of session %q: %w", s.ID, err)
 		}
 	}
-	return m.putSession(j, &rec, newest)
+	return m.putSession(j, rec, newest)
 }
 
 func (m *Machine) step(s *session.Session, st *session.Step, newest int64) (_ *session.Session, err error) {
-	defer m.layer(LayerSession)()
+	defer m.leave(m.enter(LayerSession))
 	if st.Type == session.Rollback {
 		if st.To, err = m.ancestor(st, newest); err != nil {
 			return nil, err

@@ -163,15 +163,16 @@ func (n *Node) gauges(s *instrument.Set) {
 // layerTimer measures the time spent in each layer. A state machine is in one layer at a time, on one goroutine.
 type layerTimer struct {
 	costs []prometheus.Observer // by layer
-	since time.Time
+	start time.Time             // Since reads one clock, and Now reads two
+	since time.Duration         // from start to Enter
 }
 
-func (m *metrics) newLayerTimer() *layerTimer { return &layerTimer{costs: m.layers} }
+func (m *metrics) newLayerTimer() *layerTimer { return &layerTimer{costs: m.layers, start: time.Now()} }
 
-func (t *layerTimer) Enter(fsm.Layer) { t.since = time.Now() }
+func (t *layerTimer) Enter(fsm.Layer) { t.since = time.Since(t.start) }
 
 func (t *layerTimer) Leave(l fsm.Layer) {
-	t.costs[l].Observe(time.Since(t.since).Seconds())
+	t.costs[l].Observe((time.Since(t.start) - t.since).Seconds())
 }
 
 func (m *metrics) applied(res *fsm.Result) {

@@ -1,6 +1,10 @@
 package pci
 
-import "encoding/base64"
+import (
+	"encoding/base64"
+	"strings"
+	"sync"
+)
 
 // In signed or hashed text, bytes must have exactly one encoding. The decoders of the standard library accept more: hex in
 // both cases, and base64 with line breaks, even in strict mode.
@@ -10,24 +14,24 @@ func DecodeHex(dst []byte, text string) bool {
 	if len(text) != 2*len(dst) {
 		return false
 	}
+	values := hexValues()
+	var all byte
 	for i := range dst {
-		high, low := lowerHexValue(text[2*i]), lowerHexValue(text[2*i+1])
-		if high > 0xf || low > 0xf {
-			return false
-		}
+		high, low := values[text[2*i]], values[text[2*i+1]]
 		dst[i] = high<<4 | low
+		all |= high | low
 	}
-	return true
+	return all <= 0xf
 }
 
-// lowerHexValue returns the value of a lower-case hex digit, and 0xff for any other character. It does not branch on
-// the kind of digit, which a processor cannot predict.
-func lowerHexValue(c byte) byte {
-	if v := (c&0xf + c>>6*9) & 0xf; hexDigits[v] == c {
-		return v
+// hexValues returns the value of each lower-case hex digit, and 0xff for any other character.
+var hexValues = sync.OnceValue(func() (values *[256]byte) { //nolint:gochecknoglobals // constant
+	values = new([256]byte)
+	for c := range values {
+		values[c] = byte(strings.IndexByte(hexDigits, byte(c))) //nolint:gosec // -1 becomes 0xff
 	}
-	return 0xff
-}
+	return values
+})
 
 // DecodeBase64 decodes standard, padded base64. It returns false for text that is not the encoding of the result.
 func DecodeBase64(text string) (data []byte, ok bool) {

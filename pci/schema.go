@@ -235,11 +235,11 @@ func shortened(s string) string {
 // parseTimestamp parses RFC 3339 with Z and at most six decimals. It returns microseconds since 1970.
 func parseTimestamp(s string) (micros int64, ok bool) {
 	const form, decimalsMax = "2006-01-02T15:04:05Z", 6
-	// time.Parse would also accept a comma, more decimals and an hour of one digit.
-	if len(s) < len(form) || len(s) > len(form)+1+decimalsMax || s[13] != ':' || strings.Contains(s, ",") {
+	// time.Parse would also accept a comma, more decimals, a time zone and an hour of one digit.
+	if len(s) < len(form) || len(s) > len(form)+1+decimalsMax || s[13] != ':' || s[len(s)-1] != 'Z' || strings.Contains(s, ",") {
 		return 0, false
 	}
-	t, err := time.Parse(form, s)
+	t, err := time.Parse(time.RFC3339, s)
 	if err != nil {
 		return 0, false
 	}

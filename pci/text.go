@@ -130,7 +130,7 @@ func hexUnit[T string | []byte](s T) rune {
 }
 
 func hexValue(c byte) rune {
-	if v := lowerHexValue(c | ('a' - 'A')); v <= 0xf && c >= '0' {
+	if v := hexValues()[c|('a'-'A')]; v <= 0xf && c >= '0' {
 		return rune(v)
 	}
 	return -1

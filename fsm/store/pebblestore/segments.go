@@ -30,7 +30,8 @@ func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.
 
 // appendRecord appends a value and its checksum, which is the form of a record in a file.
 func appendRecord(b, value []byte) []byte {
-	return binary.BigEndian.AppendUint32(append(b, value...), checksum(value))
+	b = append(b, value...)
+	return binary.BigEndian.AppendUint32(b, checksum(b[len(b)-len(value):])) // of the copy, so that value can stay on the stack
 }
 
 // segments is an append-only file in segments of a fixed size. A full segment never changes, so a checkpoint can share
