@@ -45,6 +45,10 @@ const (
 	memTablesCached      = 2
 	// compactionsMax is the most compactions that run at the same time.
 	compactionsMax = 2
+	// Session ids are random, so each compaction of level 0 rewrites the whole level below it. With Pebble's defaults, that happens after
+	// every second flush and rewrites up to 64 MiB. These values make it every sixth flush and 8 MiB.
+	level0CompactAt, level0StallAt = 12, 36
+	baseLevelBytesMax              = 8 << 20
 	// bloomBitsPerKey gives 1 % false positives.
 	bloomBitsPerKey = 10
 	// tableBytesMax limits the size of a table's filter, which is one block with 1.25 bytes for each key, to about 1 MiB. A
@@ -137,6 +141,9 @@ func (o Options) pebbleOptions(fs vfs.FS, h *health) *pebble.Options {
 		EventListener:               h.listener(),
 		FormatMajorVersion:          pebble.FormatNewest,
 		FS:                          fs,
+		L0CompactionThreshold:       level0CompactAt,
+		L0StopWritesThreshold:       level0StallAt,
+		LBaseMaxBytes:               baseLevelBytesMax,
 		Logger:                      h,
 		MemTableSize:                uint64(o.MemTableBytes), // #nosec G115 -- validated
 		MemTableStopWritesThreshold: memTablesMax,
