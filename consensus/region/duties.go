@@ -19,7 +19,7 @@ func (r *Region) followLeadership() {
 	silent := &silentVoters{logger: r.cfg.Logger, name: r.cfg.PeerText, voters: map[raft.ServerID]silence{}}
 	observations, unobserved := heartbeatEvents(r.raft.Load())
 	defer unobserved()
-	look := time.NewTimer(r.cfg.HeartbeatTimeout)
+	look := time.NewTimer(0)
 	defer look.Stop()
 	for {
 		select {

@@ -14,13 +14,14 @@ const (
 	electionStepShare    = 7 // the next one follows after this part of a heartbeat timeout
 )
 
-// checkLeader makes Raft start an election if the leader has been silent for too long. It returns the delay until the
-// next check.
+// checkLeader makes Raft start an election if the leader has been silent for too long, or if this node is the only voter. It returns
+// the delay until the next check.
 func (r *Region) checkLeader() time.Duration {
 	rf := r.raft.Load()
 	leader := r.LeaderID()
 	limit := r.cfg.HeartbeatTimeout*leaderSilentQuarters/4 + time.Duration(r.electionOrder(leader))*r.cfg.HeartbeatTimeout/electionStepShare
-	if rf.State() != raft.Follower || leader == "" { // Raft has noticed the loss
+	alone := isVoter(r.Configuration(), r.id) && len(r.otherVoters()) == 0
+	if rf.State() != raft.Follower || leader == "" && !alone { // Raft has noticed the loss
 		return limit
 	}
 	if silent := time.Since(rf.LastContact()); silent < limit {

@@ -35,3 +35,20 @@ func TestANewLeaderComesSoon(t *testing.T) {
 		})
 	}
 }
+
+// The only voter of a region, as on a laptop, has no other leader to wait for.
+func TestTheOnlyVoterLeadsAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, nil)
+		defer c.stop()
+		began := time.Now()
+		c.start()
+		l := c.leader(10 * time.Second)
+		c.crash(l)
+		c.restart(l)
+		c.leader(10 * time.Second)
+		if took := time.Since(began); took > 400*time.Millisecond {
+			t.Errorf("it took %v to lead after founding and again after a crash, want much less than one heartbeat timeout", took)
+		}
+	})
+}

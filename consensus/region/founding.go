@@ -222,7 +222,7 @@ func (r *Region) joinFounding(ctx context.Context, s logState) error {
 		return err
 	}
 	r.setPhase(PhaseStarted)
-	r.earlyCandidate.Store(r.id == slices.Min(r.cfg.Founders))
+	r.earlyCandidate.Store(len(r.cfg.Founders) > 1 && r.id == slices.Min(r.cfg.Founders))
 	return nil
 }
 

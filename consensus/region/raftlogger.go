@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 )
 
 // raftLogger writes the messages of Raft and its log store, which use hclog, to an slog logger. It implements the methods that
@@ -54,7 +56,8 @@ func (l *raftLogger) loggedRecently(msg string) bool {
 }
 
 func (l *raftLogger) log(level slog.Level, msg string, args []any) {
-	if isNoise(msg) || l.loggedRecently(msg) {
+	firstElection := msg == "heartbeat timeout reached, starting election" && slices.Contains(args, any(raft.ServerID(""))) // no leader was lost
+	if firstElection || isNoise(msg) || l.loggedRecently(msg) {
 		level = slog.LevelDebug
 	}
 	if !l.slog.Enabled(context.Background(), level) {
