@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"text/tabwriter"
 	"time"
@@ -38,12 +39,13 @@ const (
 const (
 	growthMemory      = 1.25     // times, beside growthMemoryBytes
 	growthMemoryBytes = 32 << 20 // normal difference between two equal runs
+	growthEntryBytes  = 80       // for each entry of the replay window, which has up to a million; with the collector's reserve
 	growthSnapshot    = 256      // bytes
 	growthRestart     = time.Second
 	growthRestarts    = 3 // times, beside growthRestart
 )
 
-// BenchmarkGrowth fills a region of real processes. After a hundredth, a tenth and all of the proofs, it measures the
+// BenchmarkGrowth fills a region of real processes. After a hundredth, a tenth and all of the proofs, it measures the processor time of a proof, the
 // leader's memory, the cost of a snapshot, disk space, and the time to restart after a kill. It fails if something grows
 // with the ledger that must not. BIZRA_OPERATIONS sets the number of proofs, and BIZRA_VOTERS the number of voters (default:
 // 1).
@@ -61,8 +63,8 @@ func BenchmarkGrowth(b *testing.B) {
 			g.agents = append(g.agents, a)
 		}
 		for _, mark := range []int{proofs / 100, proofs / 10, proofs} {
-			g.fill(mark)
-			g.mark()
+			g.fill(mark - proofs/10)
+			g.mark(g.fill(mark))
 		}
 		g.table()
 		g.copies()
@@ -104,24 +106,25 @@ type growth struct {
 	mu     sync.Mutex
 	begun  int // proofs submitted
 	opened int // sessions
-	rounds []took
 
 	marks []grown
 	from  snapshotsTaken // at the last mark
 }
 
-type took struct {
-	proofs int
-	time   time.Duration
+// pace contains the measurements of the last proofs before a mark: a tenth of all, or as many as there are.
+type pace struct {
+	rate float64 // proofs a second
+	// Processor time for a proof, in microseconds. The clients always do the same work, so theirs shows whether the machine became slower.
+	voters, clients float64
 }
 
 // grown contains the measurements of a leader at a certain number of entries.
 type grown struct {
-	entries       int64
-	rate          float64 // proofs a second since the last mark
-	rss, heap     int64   // bytes: of the process without files, and in use on Go's heap
-	peak          int64   // bytes resident since it started
-	snapshots     int64   // since the last mark
+	entries int64
+	pace
+	rss, heap     int64 // bytes: of the process without files, and in use on Go's heap
+	peak          int64 // bytes resident since it started
+	snapshots     int64 // since the last mark
 	snapshotTime  time.Duration
 	snapshotBytes int64
 	state, raft   int64 // bytes on disk
@@ -129,8 +132,9 @@ type grown struct {
 }
 
 // fill submits proofs until the given number is reached.
-func (g *growth) fill(until int) {
+func (g *growth) fill(until int) pace {
 	g.b.Helper()
+	votersBefore, clientsBefore := g.processorSeconds()
 	from, began := g.begun, time.Now()
 	var work sync.WaitGroup
 	faults := make([]error, len(g.agents))
@@ -147,7 +151,22 @@ func (g *growth) fill(until int) {
 			g.b.Fatal(err)
 		}
 	}
-	g.rounds = append(g.rounds, took{g.begun - from, time.Since(began)})
+	proofs, took := float64(g.begun-from), time.Since(began)
+	voters, clients := g.processorSeconds()
+	return pace{proofs / took.Seconds(), 1e6 * (voters - votersBefore) / proofs, 1e6 * (clients - clientsBefore) / proofs}
+}
+
+// processorSeconds returns the processor time that all voters and this process have used so far.
+func (g *growth) processorSeconds() (voters, clients float64) {
+	g.b.Helper()
+	for _, v := range g.r.Voters {
+		voters += scrape(g.b, v.Ready.HTTP)["process_cpu_seconds_total"]
+	}
+	var own syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &own); err != nil || voters == 0 {
+		g.b.Fatalf("read the processor time: the voters report %v s, and Getrusage %v", voters, err)
+	}
+	return voters, time.Duration(own.Utime.Nano() + own.Stime.Nano()).Seconds()
 }
 
 func (g *growth) more(until int) bool {
@@ -182,15 +201,14 @@ func (g *growth) lead(a *workload.Agent) error {
 }
 
 // mark measures the leader, kills it and starts it again.
-func (g *growth) mark() {
+func (g *growth) mark(p pace) {
 	g.b.Helper()
 	leader := g.r.Leader()
 	s, err := leader.Status(g.b.Context())
 	if err != nil {
 		g.b.Fatal(err)
 	}
-	last := g.rounds[len(g.rounds)-1]
-	m := grown{entries: s.Ledger.Size, rate: float64(last.proofs) / last.time.Seconds()}
+	m := grown{entries: s.Ledger.Size, pace: p}
 	if m.entries < int64(g.begun) {
 		g.b.Fatalf("%d entries of %d proofs that were acknowledged", m.entries, g.begun)
 	}
@@ -283,10 +301,10 @@ func sizeOf(tb testing.TB, home, folder string) (bytes int64) {
 func (g *growth) table() {
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "entries\tproofs/s\tmemory MiB\theap MiB\tpeak MiB\tsnapshots\teach ms\tsnapshot B\tstate MiB\traft log MiB\trestart s\t")
+	fmt.Fprintln(w, "entries\tproofs/s\tvoters µs\tclients µs\tmemory MiB\theap MiB\tpeak MiB\tsnapshots\teach ms\tsnapshot B\tstate MiB\traft log MiB\trestart s\t")
 	mib := func(n int64) float64 { return float64(n) / (1 << 20) }
 	for _, m := range g.marks {
-		fmt.Fprintf(w, "%d\t%.0f\t%.0f\t%.0f\t%.0f\t%d\t%.1f\t%d\t%.0f\t%.0f\t%.2f\t\n", m.entries, m.rate, mib(m.rss), mib(m.heap), mib(m.peak),
+		fmt.Fprintf(w, "%d\t%.0f\t%.0f\t%.0f\t%.0f\t%.0f\t%.0f\t%d\t%.1f\t%d\t%.0f\t%.0f\t%.2f\t\n", m.entries, m.rate, m.voters, m.clients, mib(m.rss), mib(m.heap), mib(m.peak),
 			m.snapshots, float64(m.snapshotTime.Microseconds())/1000, m.snapshotBytes, mib(m.state), mib(m.raft), m.restart.Seconds())
 	}
 	_ = w.Flush() // writing to memory does not fail
@@ -313,7 +331,7 @@ func (g *growth) copies() {
 func (g *growth) judge() {
 	g.b.Helper()
 	before, after := g.marks[1], g.marks[2]
-	if limit := int64(growthMemory*float64(before.rss)) + growthMemoryBytes; before.entries >= growthCachesFull && after.rss > limit {
+	if limit := int64(growthMemory*float64(before.rss)) + growthMemoryBytes + growthEntryBytes*min(after.entries, 1<<20); before.entries >= growthCachesFull && after.rss > limit {
 		g.b.Errorf("memory grew from %d to %d bytes with the ledger, at most %d", before.rss, after.rss, limit)
 	}
 	if after.snapshots == 0 {
