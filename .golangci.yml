@@ -195,6 +195,7 @@ linters:
             - $gostd
             - github.com/bizra/bizra/client$
             - github.com/bizra/bizra/fsm/effect
+            - github.com/bizra/bizra/internal/periodic
             - github.com/bizra/bizra/internal/words
         layer-consensus:
           list-mode: lax
@@ -363,6 +364,7 @@ linters:
             - github.com/bizra/bizra/fsm/prefixtree
             - github.com/bizra/bizra/fsm/session
             - github.com/bizra/bizra/guard$
+            - github.com/bizra/bizra/internal/periodic
             - github.com/google/uuid
             - golang.org/x/mod/sumdb
             - golang.org/x/time/rate
@@ -433,6 +435,9 @@ linters:
             - github.com/bizra/bizra/fsm/session
             - github.com/bizra/bizra/guard
             - github.com/bizra/bizra/hook
+            - github.com/bizra/bizra/internal/durable
+            - github.com/bizra/bizra/internal/periodic
+            - github.com/bizra/bizra/internal/words
             - github.com/bizra/bizra/pci
             - github.com/rogpeppe/go-internal/diff # imports only the standard library
 

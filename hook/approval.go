@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,6 +14,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/hook/agentcli"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -74,30 +73,22 @@ func (w *Waiting) Command() string {
 
 // callID returns a digest of the agent, place, tool, input and effects of a call. It ignores the description of a shell command,
 // because agents word it differently each time. It also ignores the machine's name, which may change while the call waits.
-func (h *Home) callID(w *Waiting) (string, error) {
-	members := map[string]pci.Value{}
-	for _, m := range w.Input.Members() {
-		members[m.Name] = m.Value
-	}
+func (h *Home) callID(w *Waiting) string {
+	members := membersOf(w.Input)
 	if _, isCommand := members["command"]; isCommand {
 		delete(members, "description")
 	}
 	_, agent, _ := strings.Cut(w.AgentID, ".")
-	text, err := json.Marshal([]any{agent, w.Project, w.Folder, w.Tool, members, w.Effects}) // members are sorted
-	if err != nil {
-		return "", fmt.Errorf("identify a call: %w", err)
-	}
-	return h.keyed("call", string(text)), nil
+	return h.keyed("call", string(marshal([]any{agent, w.Project, w.Folder, w.Tool, members, w.Effects}))) // members are sorted
 }
 
 // Check returns an error if the call does not match its id. An agent could edit the file of a waiting call, so that a person reads
 // one command and approves another.
 func (h *Home) Check(w *Waiting) error {
-	call, err := h.callID(w)
-	if err == nil && call != w.Call {
-		err = fmt.Errorf("the call %s was changed since it was denied: do not approve it, and find out who changed %s", w.ID, h.waitingPath(w.ID))
+	if h.callID(w) != w.Call {
+		return fmt.Errorf("the call %s was changed since it was denied: do not approve it, and find out who changed %s", w.ID, h.waitingPath(w.ID))
 	}
-	return err
+	return nil
 }
 
 // shortID shortens a call id to a few characters that are easy to read aloud.
@@ -116,18 +107,15 @@ func (h *Home) waitingPath(id string) string { return h.path(dirWaiting, id+".js
 func (h *Home) hold(e *agentcli.Event, j *Judgement, r *Record) (*Waiting, error) {
 	w := &Waiting{Record: r.ID, At: r.At, AgentID: h.AgentID(e.CLI), Project: r.Project, Folder: r.Folder, Tool: e.Tool, Input: e.Input, Text: e.Input.AppendCanonical(nil),
 		Effects: j.Effects, Rule: j.Rule, Message: j.Message}
-	var err error
-	if w.Call, err = h.callID(w); err != nil {
-		return nil, err
-	}
+	w.Call = h.callID(w)
 	for length := shortIDLength; ; length++ {
 		w.ID = shortID(w.Call, length)
 		other, err := h.WaitingCall(w.ID)
-		if errors.Is(err, ErrNotWaiting) {
+		if err != nil { // the id is free
 			break
 		}
-		if err != nil || other.Call == w.Call {
-			return other, err
+		if other.Call == w.Call {
+			return other, nil
 		}
 	}
 	return w, errors.Join(h.forgetOld(), writeJSON(h.waitingPath(w.ID), w, false))
@@ -135,14 +123,10 @@ func (h *Home) hold(e *agentcli.Event, j *Judgement, r *Record) (*Waiting, error
 
 // forgetOld deletes calls that have waited too long, and the oldest ones if there are too many.
 func (h *Home) forgetOld() error {
-	all, err := h.WaitingCalls()
-	if err != nil {
-		return err
-	}
+	all := h.WaitingCalls()
 	for i, w := range all {
-		at, err := time.Parse(timeForm, w.At)
-		if old := err != nil || time.Since(at) > waitingFor; (old || len(all)-i >= waitingMax) && !w.Approved() {
-			if err := h.forgetWaiting(w); err != nil {
+		if !w.Approved() && (time.Now().After(w.Ends()) || len(all)-i >= waitingMax) {
+			if err := durable.RemoveIfExists(h.waitingPath(w.ID)); err != nil {
 				return err
 			}
 		}
@@ -150,14 +134,7 @@ func (h *Home) forgetOld() error {
 	return nil
 }
 
-func (h *Home) forgetWaiting(w *Waiting) error {
-	if err := os.Remove(h.waitingPath(w.ID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("forget a call that waited: %w", err)
-	}
-	return nil
-}
-
-// WaitingCall returns a waiting call by its short id. The error matches [ErrNotWaiting] if there is none.
+// WaitingCall returns a waiting call by its short id. Every error matches [ErrNotWaiting].
 func (h *Home) WaitingCall(id string) (*Waiting, error) {
 	if strings.Trim(id, shortIDDigits) != "" || id == "" {
 		return nil, fmt.Errorf("%w under the id %.40q", ErrNotWaiting, id)
@@ -174,7 +151,7 @@ func (h *Home) WaitingCall(id string) (*Waiting, error) {
 		return nil, fmt.Errorf("%w under the id %q: %w", ErrNotWaiting, id, err)
 	}
 	w.ID, w.AgentID, w.Rule, w.Message = id, renamed(w.AgentID, h.Config.Name), "", ""
-	p := h.policyOrDefault()
+	p, _ := h.policyOrDefault()
 	if v := effect.Decide(p.Rules, w.Effects); v.Rule >= 0 {
 		w.Rule, w.Message = p.Rules[v.Rule].Name, p.Rules[v.Rule].Message
 	}
@@ -182,24 +159,15 @@ func (h *Home) WaitingCall(id string) (*Waiting, error) {
 }
 
 // WaitingCalls returns all waiting calls, oldest first.
-func (h *Home) WaitingCalls() ([]*Waiting, error) {
-	files, err := filepath.Glob(h.path(dirWaiting, "*.json"))
-	if err != nil {
-		return nil, err
-	}
-	var all []*Waiting
-	for _, f := range files {
-		w, err := h.WaitingCall(strings.TrimSuffix(filepath.Base(f), ".json"))
-		if errors.Is(err, ErrNotWaiting) {
-			continue // deleted meanwhile
+func (h *Home) WaitingCalls() []*Waiting {
+	all := []*Waiting{}
+	for _, f := range h.glob(dirWaiting, "*.json") {
+		if w, err := h.WaitingCall(strings.TrimSuffix(filepath.Base(f), ".json")); err == nil { // otherwise it was deleted meanwhile, or is damaged
+			all = append(all, w)
 		}
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, w)
 	}
 	slices.SortStableFunc(all, func(a, b *Waiting) int { return strings.Compare(a.At, b.At) })
-	return all, nil
+	return all
 }
 
 // Grant returns the approval for an approver to sign.
@@ -220,7 +188,7 @@ func (h *Home) Approve(w *Waiting, until time.Time, once bool) error {
 // Refuse deletes a waiting call. If the agent repeats the call, it waits again.
 func (h *Home) Refuse(w *Waiting) error {
 	h.log(&Record{ID: w.Record, Awaits: w.Call, Decision: effect.Deny})
-	return h.forgetWaiting(w)
+	return durable.RemoveIfExists(h.waitingPath(w.ID))
 }
 
 // spend uses a signed approval. It submits the transition to computing, and returns nil if the region accepted it.
@@ -232,12 +200,7 @@ func (h *Home) spend(ctx context.Context, w *Waiting, n *note, r *Record) error 
 	ctx, cancel := context.WithTimeout(ctx, spendWithin)
 	defer cancel()
 	n.Data.Approval = w.Call
-	step, err := n.Data.step()
-	if err != nil {
-		return err
-	}
-	i := &Item{Version: itemVersion, Kind: itemApproved, At: n.At, Agent: n.Agent, Tool: n.Tool, Steps: []Step{step}, unstored: true,
-		Session: fmt.Sprintf("hook-%s-approved-%s", h.id(), newLogID())}
+	i := h.unstoredItem(itemApproved, "approved", n.Agent, n.Data.step())
 	d, err := h.newDrainer(true)
 	if err != nil {
 		return err
@@ -253,9 +216,14 @@ func (h *Home) spend(ctx context.Context, w *Waiting, n *note, r *Record) error 
 	}
 	n.Session = i.Session
 	if w.Once {
-		return h.forgetWaiting(w)
+		return durable.RemoveIfExists(h.waitingPath(w.ID))
 	}
 	return nil
+}
+
+// unstoredItem returns an item with one step in a new session. It is for submitting at once, past the outbox.
+func (h *Home) unstoredItem(kind, purpose, agentID string, step Step) *Item {
+	return &Item{Kind: kind, Agent: agentID, Steps: []Step{step}, Session: fmt.Sprintf("hook-%s-%s-%s", h.id(), purpose, newLogID()), unstored: true}
 }
 
 // Introduce registers an agent with the region, which refuses approvals for unknown agents. Usually an agent's first record does that,
@@ -269,10 +237,5 @@ func (h *Home) Introduce(ctx context.Context, agentID string) error {
 	if _, err := d.region.Agent(ctx, agentID); !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
-	step, err := closing(nil)
-	if err != nil {
-		return err
-	}
-	return d.submit(ctx, &Item{Version: itemVersion, Kind: itemStop, Agent: agentID, Steps: []Step{step}, unstored: true,
-		Session: fmt.Sprintf("hook-%s-agent-%s", h.id(), newLogID())})
+	return d.submit(ctx, h.unstoredItem(itemStop, "agent", agentID, closing(nil)))
 }

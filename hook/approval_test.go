@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/client/testnode"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/hook/agentcli"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -176,8 +177,8 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if all, err := h.WaitingCalls(); err != nil || len(all) != waitingMax {
-		t.Errorf("%d calls wait, %v; want %d", len(all), err, waitingMax)
+	if all := h.WaitingCalls(); len(all) != waitingMax {
+		t.Errorf("%d calls wait, want %d", len(all), waitingMax)
 	}
 }
 
@@ -235,8 +236,8 @@ func TestLongCall(t *testing.T) {
 		t.Fatal(err)
 	}
 	waits(t, h, bashBefore("s1", "t2", askedCommand))
-	if all, err := h.WaitingCalls(); err != nil || len(all) != 1 {
-		t.Errorf("%d calls wait, %v; want 1", len(all), err)
+	if all := h.WaitingCalls(); len(all) != 1 {
+		t.Errorf("%d calls wait, want 1", len(all))
 	}
 }
 
@@ -315,5 +316,19 @@ func TestCallsAcrossANewName(t *testing.T) {
 	approve(t, n, h, w, true) // the region knows the new agent only from the result of t2
 	if s := tell(t, h, bashBefore("s1", "t3", askedCommand)); s.out != "{}\n" {
 		t.Errorf("after the approval: %+v, want no opinion", s)
+	}
+}
+
+func TestHomeWithPatternInItsPath(t *testing.T) {
+	h, err := Open(t.TempDir() + "/[work]")
+	if err != nil {
+		t.Fatal(err)
+	}
+	e := &agentcli.Event{CLI: agentcli.Claude, Tool: "Bash"}
+	if _, err := h.hold(e, &Judgement{}, &Record{At: timeText(time.Now())}); err != nil {
+		t.Fatal(err)
+	}
+	if all := h.WaitingCalls(); len(all) != 1 {
+		t.Errorf("%d calls wait in %s, want 1", len(all), h.Dir)
 	}
 }

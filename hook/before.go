@@ -8,21 +8,19 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/hook/agentcli"
+	"github.com/bizra/bizra/internal/words"
 )
 
 // judge decides about a tool call and starts its log record.
 func (h *Home) judge(e *agentcli.Event, at time.Time) (*Record, *Judgement) {
-	p, err := h.Policy()
-	if err != nil {
-		p = DefaultPolicy()
-	}
+	p, err := h.policyOrDefault()
 	c := liveCall(e)
 	j := NewLiveJudge(p).Judge(c)
 	r := &Record{ID: newLogID(), At: timeText(at), Agent: AgentName(e.CLI), Version: e.Version(), Folder: e.Directory, Project: c.Project, Session: e.Session,
 		Subagent: e.Subagent, SubagentType: e.SubagentType, Permissions: e.Mode, Tool: e.Tool, Command: commandOf(e.Tool, e.Directory, c.Input), Input: loggedInput(c.Input),
-		Effects: j.Effects, Main: j.Main, Decision: j.Decision, Rule: j.Rule, Message: j.Message, Part: clip(mask(j.Part), commandMax)}
+		Effects: j.Effects, Main: j.Main, Decision: j.Decision, Rule: j.Rule, Message: j.Message, Part: words.Clip(mask(j.Part), commandMax)}
 	if err != nil {
-		r.Error = clip(err.Error(), errorMax)
+		r.Error = words.Clip(err.Error(), errorMax)
 	}
 	return r, &j
 }
@@ -37,13 +35,13 @@ func (h *Home) before(ctx context.Context, e *agentcli.Event, began time.Time) *
 	n := h.newNote(e, j, r, began)
 	a, err := h.enforce(ctx, e, j, r, n)
 	if err != nil {
-		r.Error = clip(err.Error(), errorMax)
+		r.Error = words.Clip(err.Error(), errorMax)
 	}
 	r.Micros = time.Since(began).Microseconds()
 	h.log(r) // first, because the service adds the proofs as soon as the item is in the outbox
 	if err == nil && a.Decision == effect.Deny {
-		if err = h.recordDenial(ctx, e, j, n); err != nil {
-			h.log(&Record{ID: r.ID, Error: clip(err.Error(), errorMax)})
+		if err = h.putDenial(ctx, e, n, n.denied(j), denial{e.Tool, j.Rule, words.Clip(j.Message, 400)}, itemDenied); err != nil {
+			h.log(&Record{ID: r.ID, Error: words.Clip(err.Error(), errorMax)})
 		}
 	}
 	if err != nil {
@@ -115,26 +113,17 @@ func (j *Judgement) reason() string {
 
 const partShownMax = 300
 
-func (h *Home) recordDenial(ctx context.Context, e *agentcli.Event, j *Judgement, n *note) error {
-	n.Data.Approval = ""
-	step, err := n.denied(j)
-	if err != nil {
-		return err
-	}
-	return h.putDenial(ctx, e, n, step, denial{e.Tool, j.Rule, clip(j.Message, 400)}, itemDenied)
-}
-
 func (h *Home) putDenial(ctx context.Context, e *agentcli.Event, n *note, step Step, d denial, kind string) error {
-	err := h.put(ctx, e.Session, func(t *turn, i *Item) (bool, error) {
+	err := h.put(ctx, e.Session, func(t *turn, i *Item) bool {
 		i.Kind, i.Agent, i.Tool, i.Record, i.Steps = kind, n.Agent, e.Tool, n.Record, []Step{step}
 		if kind == itemWithheld {
 			t.Withheld++
-			return true, nil
+			return true
 		}
 		t.Denied++
 		t.Denials = append(t.Denials, d)
 		t.Denials = t.Denials[max(len(t.Denials)-denialsKept, 0):]
-		return true, nil
+		return true
 	})
 	if err != nil {
 		return err

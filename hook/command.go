@@ -5,6 +5,7 @@ import (
 	"unicode"
 
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/words"
 )
 
 // commandOf describes a tool call in one line for people. For a shell command this is the command, and for other tools
@@ -26,7 +27,7 @@ func commandOf(tool, folder string, input map[string]any) string {
 	}
 	object := text("file_path", "path", "absolute_path", "notebook_path", "filePath", "url", "query", "pattern", "description", "prompt", "name")
 	if object == "" {
-		if all, err := encode(shortened(secret.MaskValue(shortened(input, 4*commandMax)), commandMax)); err == nil && string(all) != "{}" {
+		if all := encode(shortened(secret.MaskValue(shortened(input, 4*commandMax)), commandMax)); string(all) != "{}" {
 			object = string(all)
 		}
 	}
@@ -68,7 +69,7 @@ func patchedFiles(text string) string {
 
 // oneLine replaces line breaks and other unprintable characters by spaces, so that a terminal shows the text and does not interpret it.
 func oneLine(text string, limit int) string {
-	return clip(strings.Join(strings.FieldsFunc(text, func(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }), " "), limit)
+	return words.Clip(strings.Join(strings.FieldsFunc(text, func(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }), " "), limit)
 }
 
-func mask(text string) string { return secret.Mask(clip(text, 4*commandMax)) } // clipping first is faster, and callers show at most one line
+func mask(text string) string { return secret.Mask(words.Clip(text, 4*commandMax)) } // clipping first is faster, and callers show at most one line

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// A proof has a digest of the call's first line in the log. So nobody can change what the log says about a call without being noticed.
+// A proof has a digest of the call's first line in the log, so a later change of that line can be detected.
 
 const logDigestDigits = 32
 
@@ -21,7 +21,7 @@ const logDigestDigits = 32
 func (h *Home) LogDigest(r *Record) string {
 	line := r.first
 	if line == nil {
-		line, _ = logLine(r) // without a line, the digest matches nothing
+		line = logLine(r)
 	}
 	var members map[string]json.RawMessage
 	if json.Unmarshal(line, &members) != nil {
@@ -30,11 +30,7 @@ func (h *Home) LogDigest(r *Record) string {
 	for _, late := range [...]string{"waiting", "awaits", "took_us", "approval", "approver", "approved_by", "proofs", "error"} { // not known yet when the proof is made
 		delete(members, late)
 	}
-	text, err := json.Marshal(members)
-	if err != nil {
-		return ""
-	}
-	return h.keyed("log", string(text))[:logDigestDigits]
+	return h.keyed("log", string(marshal(members)))[:logDigestDigits]
 }
 
 // Logged is what a proof says about the log.
@@ -53,9 +49,6 @@ func LoggedIn(data pci.Value) (l Logged) {
 	log, _ := meta.Get("log")
 	text := func(of pci.Value, name string) string {
 		v, _ := of.Get(name)
-		if v.Kind() != pci.StringKind {
-			return ""
-		}
 		return v.String()
 	}
 	home, _, _ := strings.Cut(strings.TrimPrefix(text(data, "session"), "hook-"), "-")
@@ -74,7 +67,7 @@ func LoggedIn(data pci.Value) (l Logged) {
 	return l
 }
 
-// Compare returns what the log says differently than the proof of a call, or "".
+// Compare returns the part of a record that differs from its proof, or "".
 func (h *Home) Compare(r *Record, l Logged) string {
 	switch {
 	case l.ID != r.ID || l.Digest != h.LogDigest(r):
@@ -90,15 +83,9 @@ func (h *Home) Compare(r *Record, l Logged) string {
 // Unproven returns the ids of the records whose proofs are not in the ledger yet, or which no region accepts.
 func (h *Home) Unproven() (map[string]bool, error) {
 	ids := map[string]bool{}
-	for _, pattern := range []string{h.path(dirPending, "*", "*.json"), h.path(dirOutbox, "*.json"), h.path(dirAside, "*.json")} { // in the order in which a record moves
-		files, err := filepath.Glob(pattern)
-		if err != nil {
-			return nil, err
-		}
-		for _, f := range files {
-			var of struct {
-				Record string `json:"record"`
-			}
+	for _, dir := range []string{filepath.Join(dirPending, "*"), dirOutbox, dirAside} { // in the order in which a record moves
+		for _, f := range h.glob(dir, "*.json") {
+			var of struct{ Record string }
 			if _, err := readIfWhole(f, &of); err != nil {
 				return nil, err
 			}
@@ -121,7 +108,7 @@ type Entry struct {
 	Data pci.Value // payload.data
 }
 
-// What a [Difference] says, besides the results of [Home.Compare].
+// Values of [Difference.What], besides the results of [Home.Compare].
 const (
 	Missing  = "missing in the log"
 	Unproven = "missing in the ledger"

@@ -61,6 +61,11 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+func (c Config) text() []byte {
+	text, _ := json.MarshalIndent(c, "", "  ") // strings and numbers can always be encoded
+	return append(text, '\n')
+}
+
 const (
 	nameBytesMax   = 64
 	personBytesMax = 200

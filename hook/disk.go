@@ -11,6 +11,9 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/periodic"
 )
 
 const (
@@ -18,37 +21,23 @@ const (
 	dirMode      = 0o700
 	fileBytesMax = 4 << 20
 	lockPoll     = 2 * time.Millisecond
-	unfinished   = ".new-" // prefix of files that are being written
 )
 
 // writeDurably replaces a file atomically and durably. After a crash there is either the old or the new one.
-func writeDurably(path string, text []byte) error { return replace(path, text, true) }
-
-// replace replaces a file atomically. Without sync, the change survives a crash of the process, but perhaps not one of the machine.
-func replace(path string, text []byte, synced bool) error {
-	f, err := os.CreateTemp(filepath.Dir(path), unfinished+"*")
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	_, err = f.Write(text)
-	if err == nil && synced {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("write %s: %w", path, err), os.Remove(f.Name()))
-	}
-	if !synced {
-		return nil
-	}
-	return syncDir(filepath.Dir(path))
-}
+func writeDurably(path string, text []byte) error { return durable.Swap(path, text, fileMode, true) }
 
 // writeOnce creates a file durably, unless it exists.
 func writeOnce(path string, text []byte) error {
 	return once(path, func(temporary string) error { return writeDurably(temporary, text) })
+}
+
+// glob returns the paths of the files in the home that match a pattern.
+func (h *Home) glob(pattern ...string) []string {
+	files, _ := fs.Glob(os.DirFS(h.Dir), filepath.Join(pattern...)) // the patterns are valid
+	for i := range files {
+		files[i] = h.path(files[i])
+	}
+	return files
 }
 
 // once creates a file with write, unless it exists.
@@ -67,8 +56,7 @@ func once(path string, write func(temporary string) error) error {
 // sweep deletes unfinished files of killed processes.
 func (h *Home) sweep() {
 	for _, dir := range []string{"", "*", filepath.Join(dirPending, "*")} {
-		files, _ := filepath.Glob(h.path(dir, unfinished+"*")) // the pattern is valid
-		for _, f := range files {
+		for _, f := range h.glob(dir, durable.TemporaryPrefix+"*") {
 			if info, err := os.Lstat(f); err == nil && time.Since(info.ModTime()) > time.Hour {
 				_ = os.Remove(f) // the next sweep tries again
 			}
@@ -76,23 +64,12 @@ func (h *Home) sweep() {
 	}
 }
 
-func syncDir(path string) error {
-	d, err := os.Open(path) //nolint:gosec // a folder of the home
-	if err != nil {
-		return fmt.Errorf("make %s durable: %w", path, err)
-	}
-	if err := errors.Join(d.Sync(), d.Close()); err != nil {
-		return fmt.Errorf("make %s durable: %w", path, err)
-	}
-	return nil
-}
-
 // removeDurably deletes a file, if it exists.
 func removeDurably(path string) error {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("delete %s: %w", path, err)
+	if err := durable.RemoveIfExists(path); err != nil {
+		return err
 	}
-	return syncDir(filepath.Dir(path))
+	return durable.SyncDirs(filepath.Dir(path))
 }
 
 // errUnusable indicates a path that cannot be a file of this program.
@@ -132,10 +109,10 @@ func readJSON(path string, into any) (found bool, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	if err != nil {
-		return false, fmt.Errorf("read %s: %w", path, err)
+	if err == nil {
+		err = json.Unmarshal(text, into)
 	}
-	if err := json.Unmarshal(text, into); err != nil {
+	if err != nil {
 		return false, fmt.Errorf("read %s: %w", path, err)
 	}
 	return true, nil
@@ -156,14 +133,12 @@ func writeJSON(path string, v any, synced bool) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	return replace(path, append(text, '\n'), synced)
+	return durable.Swap(path, append(text, '\n'), fileMode, synced)
 }
 
-// lock is a lock between processes. The system releases it if the process is killed.
-type lock struct{ f *os.File }
-
-// acquire waits for a lock until the context ends, and tries every poll. If poll is 0, it tries only once.
-func acquire(ctx context.Context, path string, poll time.Duration) (*lock, error) {
+// acquire locks a file against other processes until the caller closes it or is killed. It tries once every poll until the context ends.
+// If poll is 0, it tries only once.
+func acquire(ctx context.Context, path string, poll time.Duration) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, fileMode) //nolint:gosec // a file of the home
 	if err != nil {
 		return nil, fmt.Errorf("lock %s: %w", path, err)
@@ -171,7 +146,7 @@ func acquire(ctx context.Context, path string, poll time.Duration) (*lock, error
 	for {
 		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 		if err == nil {
-			return &lock{f}, nil
+			return f, nil
 		}
 		if !errors.Is(err, syscall.EWOULDBLOCK) && !errors.Is(err, syscall.EINTR) {
 			return nil, errors.Join(fmt.Errorf("lock %s: %w", path, err), f.Close())
@@ -179,20 +154,11 @@ func acquire(ctx context.Context, path string, poll time.Duration) (*lock, error
 		if poll == 0 {
 			return nil, errors.Join(fmt.Errorf("%w: it holds %s", errBusy, path), f.Close())
 		}
-		select {
-		case <-time.After(poll):
-		case <-ctx.Done():
-			return nil, errors.Join(fmt.Errorf("%w: %s: %w", errBusy, path, context.Cause(ctx)), f.Close())
+		if err := periodic.Sleep(ctx, poll); err != nil {
+			return nil, errors.Join(fmt.Errorf("%w: %s: %w", errBusy, path, err), f.Close())
 		}
 	}
 }
 
 // errBusy indicates that another process held a lock for too long.
 var errBusy = errors.New("another hook process is running")
-
-func (l *lock) release() error {
-	if err := l.f.Close(); err != nil { // this releases the lock
-		return fmt.Errorf("unlock %s: %w", l.f.Name(), err)
-	}
-	return nil
-}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -97,7 +98,7 @@ func (d *drainer) submit(ctx context.Context, i *Item) error {
 	}
 	i.AgentWaits = false
 	var st sessionState
-	if _, err := readJSON(d.standPath(i.Session), &st); err != nil {
+	if _, err := readJSON(d.headPath(i.Session), &st); err != nil {
 		return err
 	}
 	for i.Next < len(i.Steps) || len(i.Signed) > 0 {
@@ -129,7 +130,7 @@ type pausedError struct {
 
 func (e *pausedError) Unwrap() error { return e.error }
 
-func (d *drainer) standPath(session string) string { return d.path(dirHeads, session+".json") }
+func (d *drainer) headPath(session string) string { return d.path(dirHeads, session+".json") }
 
 func (d *drainer) finish(i *Item, st *sessionState) error {
 	d.logProofs(i)
@@ -137,7 +138,7 @@ func (d *drainer) finish(i *Item, st *sessionState) error {
 		return err
 	}
 	if st.State == stateTerminated {
-		return removeDurably(d.standPath(i.Session))
+		return removeDurably(d.headPath(i.Session))
 	}
 	return nil
 }
@@ -149,7 +150,7 @@ func (d *drainer) prepare(ctx context.Context, i *Item, st *sessionState) (err e
 			return d.postpone(i, err, pauseUnreachable)
 		}
 	}
-	if err := d.supported(ctx, i, st); err != nil {
+	if err := d.awaitClaim(ctx, i, st); err != nil {
 		return err
 	}
 	next := i.Steps[i.Next]
@@ -162,10 +163,10 @@ func (d *drainer) prepare(ctx context.Context, i *Item, st *sessionState) (err e
 		return d.postpone(i, fmt.Errorf("the session %s is %s and cannot change to %s", i.Session, st.State, next.To), pauseRefused)
 	case hop == next.To:
 		i.For = forStep
-		p.Data, err = withSession(next.Data, i.Session)
+		p.Data, err = withSession(next, i.Session)
 	default:
 		i.For = hop
-		p.Data, err = moveSession(hop, i.Session, st.Observation)
+		p.Data, err = withSession(moveSession(hop, st.Observation), i.Session)
 	}
 	if err != nil {
 		return d.giveUp(i, err)
@@ -186,7 +187,7 @@ func (d *drainer) prepare(ctx context.Context, i *Item, st *sessionState) (err e
 	proof.Texts = texts
 	i.Signed = proof.Submission()
 	d.reached("before-sign")
-	return d.save(i, true)
+	return d.save(i)
 }
 
 const (
@@ -194,9 +195,9 @@ const (
 	forStep = "step"
 )
 
-// supported delays an item until the agent's record allows the snr_score in its proofs. The region refuses a higher claim,
+// awaitClaim delays an item until the agent's record allows the snr_score in its proofs. The region refuses a higher claim,
 // and a lower one does not pass FATE. Either refusal would make the record worse.
-func (d *drainer) supported(ctx context.Context, i *Item, st *sessionState) error {
+func (d *drainer) awaitClaim(ctx context.Context, i *Item, st *sessionState) error {
 	if st.ClaimMax == 0 || st.ClaimMax >= client.SNRScoreDefault {
 		return nil
 	}
@@ -211,33 +212,24 @@ func (d *drainer) supported(ctx context.Context, i *Item, st *sessionState) erro
 	return nil
 }
 
-func withSession(data json.RawMessage, session string) (pci.Value, error) {
-	v, err := pci.Parse(data, pci.Limits{})
+func withSession(step Step, session string) (pci.Value, error) {
+	v, err := pci.Parse(step.Data, pci.Limits{})
 	if err != nil {
 		return v, err
 	}
-	members := map[string]pci.Value{}
-	for _, m := range v.Members() {
-		members[m.Name] = m.Value
-	}
-	if members["session"], err = pci.FromGo(session); err != nil {
-		return v, err
-	}
+	members := membersOf(v)
+	members["session"] = session
 	return pci.FromGo(members)
 }
 
 // moveSession returns a transition that leads from one tool call to the next.
-func moveSession(to, session string, observed float64) (pci.Value, error) {
+func moveSession(to string, observed float64) Step {
 	s := transition(to, "move_session", "session", map[string]string{"to": to}, "Leads the session from one tool call to the next.")
-	s.Session, s.Observation = session, &observed
+	s.Observation = &observed
 	if to == stateFailed {
 		s.Reason = "a call has no result"
 	}
-	step, err := s.step()
-	if err != nil {
-		return pci.Value{}, err
-	}
-	return pci.Parse(step.Data, pci.Limits{})
+	return s.step()
 }
 
 // take handles a receipt. It updates the session's state, completes a step, or prepares a new envelope.
@@ -300,18 +292,18 @@ func observationOf(data json.RawMessage) float64 {
 func (d *drainer) advance(i *Item, st *sessionState) error {
 	// Save the session's state first. If the process is killed before the item is saved, the same envelope is sent
 	// again and gets the same receipt.
-	if err := writeJSON(d.standPath(i.Session), st, true); err != nil {
+	if err := writeJSON(d.headPath(i.Session), st, true); err != nil {
 		return err
 	}
 	d.reached("before-advance")
 	i.Signed, i.For, i.Tries, i.Problem, i.NotBefore = nil, "", 0, "", time.Time{}
-	return d.save(i, true)
+	return d.save(i)
 }
 
 func proofOf(i *Item, r *client.Receipt) Proof {
 	p := Proof{To: i.Steps[i.Next].To, Digest: r.Digest, Name: r.Name, Index: r.Index, Session: i.Session}
 	if !r.Accepted() {
-		p.Message = clip(r.Message, errorMax)
+		p.Message = words.Clip(r.Message, errorMax)
 	}
 	return p
 }
@@ -331,7 +323,7 @@ func (d *drainer) signAgain(i *Item, why error) error {
 		return d.signLater(i, why)
 	}
 	i.Signed = nil
-	return d.save(i, true)
+	return d.save(i)
 }
 
 // signLater makes an item wait, and then use a new envelope.
@@ -353,7 +345,7 @@ func (d *drainer) refresh(ctx context.Context, i *Item, st *sessionState, why er
 	default:
 		st.State, st.Head = s.Tips[0].State, s.Tips[0].Head
 	}
-	if err := writeJSON(d.standPath(i.Session), st, true); err != nil {
+	if err := writeJSON(d.headPath(i.Session), st, true); err != nil {
 		return err
 	}
 	return d.signAgain(i, why)
@@ -391,8 +383,8 @@ func untilOf(r *client.Receipt) time.Duration {
 
 // postpone saves an item for a later attempt. The error matches [errLater].
 func (d *drainer) postpone(i *Item, why error, pause time.Duration) error {
-	i.NotBefore, i.Problem = time.Now().Add(min(pause, pauseMax)), clip(why.Error(), 1<<10)
-	if err := d.save(i, true); err != nil {
+	i.NotBefore, i.Problem = time.Now().Add(min(pause, pauseMax)), words.Clip(why.Error(), errorMax)
+	if err := d.save(i); err != nil {
 		return err
 	}
 	return fmt.Errorf("%w: item %d (%s): %w", errLater, i.Seq, i.Kind, why)
@@ -400,7 +392,7 @@ func (d *drainer) postpone(i *Item, why error, pause time.Duration) error {
 
 // giveUp sets aside an item that no region can accept.
 func (d *drainer) giveUp(i *Item, why error) error {
-	i.Problem, i.Signed, i.Next = clip(why.Error(), 1<<10), nil, len(i.Steps)
+	i.Problem, i.Signed, i.Next = words.Clip(why.Error(), errorMax), nil, len(i.Steps)
 	d.logProofs(i)
 	return errors.Join(d.setAside(i), fmt.Errorf("%w: %w", errAside, why))
 }

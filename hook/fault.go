@@ -26,9 +26,7 @@ func (h *Home) withoutRecord(ctx context.Context, e *agentcli.Event, j *Judgemen
 		if !diskFull(fault) { // with a full disk, that command would fail too
 			a.Warning += ". Until this is fixed, `bizra hook mode observe` lets all calls run" // only the user sees a warning; the agent could run the command
 		}
-		if step, err := n.withheld(fault.Error()); err == nil {
-			_ = h.putDenial(ctx, e, n, step, denial{}, itemWithheld) // best effort: the fault may prevent this too, and the answer reports it
-		}
+		_ = h.putDenial(ctx, e, n, n.withheld(fault), denial{}, itemWithheld) // the fault may prevent this too, and the answer reports it
 	}
 	return a
 }

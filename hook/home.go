@@ -3,7 +3,6 @@ package hook
 import (
 	"cmp"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,7 +17,7 @@ import (
 // Files in a home that other programs use.
 const (
 	FileConfig   = "hook.json"
-	FileApprover = "approver.key" // encrypted; see package internal/approver
+	FileApprover = "approver.key" // encrypted; see package internal/keyfile
 )
 
 const (
@@ -41,10 +40,9 @@ type Home struct {
 	Dir    string
 	Config Config
 
-	secret []byte
-	keys   map[string]*pci.PrivateKey // keys of agents, by agent_id
-	// policies is shared by all events that a service answers.
-	policies *policyCache
+	secret   []byte
+	keys     map[string]*pci.PrivateKey // keys of agents, by agent_id
+	policies *policyCache               // shared by all events that a service answers
 
 	submitFor time.Duration      // time that a hook may spend on submitting, if no service runs
 	reached   func(point string) // called by tests at each point where a crash must do no harm
@@ -77,14 +75,10 @@ func makeHome(dir string) error {
 			return fmt.Errorf("make the home of the hooks: %w", err)
 		}
 	}
-	if err := writeOnce(filepath.Join(dir, fileSecret), newSecret()); err != nil {
+	if err := writeOnce(filepath.Join(dir, fileSecret), []byte(randomHex(secretBytes)+"\n")); err != nil {
 		return err
 	}
-	text, err := json.MarshalIndent(Config{}.withDefaults(), "", "  ")
-	if err != nil {
-		return fmt.Errorf("write the configuration: %w", err)
-	}
-	return writeOnce(filepath.Join(dir, FileConfig), append(text, '\n')) // last, so that a home with a configuration is complete
+	return writeOnce(filepath.Join(dir, FileConfig), Config{}.withDefaults().text()) // last, so that a home with a configuration is complete
 }
 
 // Configure changes the configuration for hooks that start later.
@@ -95,11 +89,7 @@ func (h *Home) Configure(change func(*Config)) error {
 	if err := c.Validate(); err != nil {
 		return fmt.Errorf("change the configuration: %w", err)
 	}
-	text, err := json.MarshalIndent(c, "", "  ")
-	if err != nil {
-		return fmt.Errorf("change the configuration: %w", err)
-	}
-	if err := writeDurably(h.path(FileConfig), append(text, '\n')); err != nil {
+	if err := writeDurably(h.path(FileConfig), c.text()); err != nil {
 		return err
 	}
 	h.Config = c
@@ -110,7 +100,7 @@ func (h *Home) path(parts ...string) string {
 	return filepath.Join(append([]string{h.Dir}, parts...)...)
 }
 
-// ApproverPath returns the path of the user's approver key; see package internal/approver.
+// ApproverPath returns the path of the user's approver key; see package internal/keyfile.
 func (h *Home) ApproverPath() string { return h.path(FileApprover) }
 
 // id returns a short name of this home for session ids in the ledger.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/hook/agentcli"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -67,9 +68,9 @@ func TestNumbersStartAboveWhatWasSetAside(t *testing.T) {
 func TestAside(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
-	if err := h.put(t.Context(), "s1", func(_ *turn, i *Item) (bool, error) {
+	if err := h.put(t.Context(), "s1", func(_ *turn, i *Item) bool {
 		i.Kind, i.Agent, i.Steps = itemCall, h.AgentID(agentcli.Claude), []Step{{To: stateComputing, Data: json.RawMessage(`{"to":"computing","task":"no such task"}`)}}
-		return true, nil
+		return true
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +208,7 @@ func FuzzHome(f *testing.F) {
 		_, _ = h.current("s")
 		_, _, _ = h.findPending(e)
 		_, _ = h.number(nil)
-		_, _ = h.WaitingCalls()
+		h.WaitingCalls()
 		_, _ = h.judge(e, time.Now())
 	})
 }
@@ -225,6 +226,7 @@ func FuzzEvent(f *testing.F) {
 		}
 		f.Add(text)
 	}
+	f.Add([]byte(`{"hook_event_name":"PreToolUse","session_id":"s","tool_name":"mcp__x","tool_input":{"n":1e999}}`))
 	h := newHome(f)
 	f.Fuzz(func(t *testing.T, text []byte) {
 		e, err := agentcli.ParseEvent("", text)
@@ -235,16 +237,12 @@ func FuzzEvent(f *testing.F) {
 			return
 		}
 		r, j := h.judge(e, time.Now())
-		if line, err := logLine(r); err != nil || len(line) > logLineMax {
-			t.Fatalf("a record of %d bytes, %v", len(line), err)
+		if line := logLine(r); len(line) > logLineMax {
+			t.Fatalf("a record of %d bytes", len(line))
 		}
 		n := h.newNote(e, j, r, time.Now())
-		if _, err := n.denied(j); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := h.results(n, e); err != nil {
-			t.Fatal(err)
-		}
+		n.denied(j) // these two panic if they cannot encode a step
+		h.results(n, e)
 	})
 }
 
@@ -272,7 +270,7 @@ func TestGarbageInTheOutbox(t *testing.T) {
 // TestUnfinishedFiles creates the files that a killed process leaves.
 func TestUnfinishedFiles(t *testing.T) {
 	h := newHome(t)
-	old, fresh := h.path(dirOutbox, unfinished+"1"), h.path(dirOutbox, unfinished+"2")
+	old, fresh := h.path(dirOutbox, durable.TemporaryPrefix+"1"), h.path(dirOutbox, durable.TemporaryPrefix+"2")
 	for _, path := range []string{old, fresh} {
 		if err := os.WriteFile(path, nil, fileMode); err != nil {
 			t.Fatal(err)
@@ -283,7 +281,7 @@ func TestUnfinishedFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	flush(t, h)
-	if left, err := filepath.Glob(h.path(dirOutbox, unfinished+"*")); err != nil || len(left) != 1 || left[0] != fresh {
+	if left, err := filepath.Glob(h.path(dirOutbox, durable.TemporaryPrefix+"*")); err != nil || len(left) != 1 || left[0] != fresh {
 		t.Errorf("%v is left, %v; want only the new file", left, err)
 	}
 }

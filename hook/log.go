@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/words"
 )
 
 // The log shows the user what agents did. It stays on this machine, because it has the text of calls. Each line is a JSON object with an
@@ -86,10 +87,6 @@ func newLogID() string { return strings.ToLower(rand.Text()[:logIDLength]) }
 
 // log appends a line. Errors are ignored, because the outbox has the record that counts.
 func (h *Home) log(r *Record) {
-	text, err := logLine(r)
-	if err != nil {
-		return
-	}
 	path := h.path(FileLog)
 	if info, err := os.Stat(path); err == nil && info.Size() > logBytesMax {
 		h.rotateLog()
@@ -98,21 +95,20 @@ func (h *Home) log(r *Record) {
 	if err != nil {
 		return
 	}
-	_, _ = f.Write(append(text, '\n')) // see above
+	_, _ = f.Write(append(logLine(r), '\n')) // see above
 	_ = f.Close()
 }
 
 // logLine encodes a record, and shortens it if it is too long.
-func logLine(r *Record) ([]byte, error) {
-	text, err := encode(r)
-	if err != nil || len(text) <= logLineMax {
-		return text, err
+func logLine(r *Record) []byte {
+	if text := encode(r); len(text) <= logLineMax {
+		return text
 	}
 	short := *r
 	short.Input, short.Ran = nil, nil
 	for _, s := range []*string{&short.Folder, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions, &short.Tool,
 		&short.Command, &short.Part, &short.Message, &short.Error} {
-		*s = clip(*s, commandMax)
+		*s = words.Clip(*s, commandMax)
 	}
 	return encode(&short)
 }
@@ -131,7 +127,7 @@ func (h *Home) rotateLog() {
 	if err != nil {
 		return
 	}
-	defer func() { _ = l.release() }()
+	defer l.Close()
 	if info, err := os.Stat(h.path(FileLog)); err != nil || info.Size() <= logBytesMax {
 		return // another process has renamed it
 	}
@@ -144,8 +140,7 @@ func (h *Home) rotateLog() {
 func loggedInput(input any) json.RawMessage {
 	safe := secret.MaskValue(shortened(input, 2*logTextMax)) // cut first, because masking is slower
 	for _, limit := range []int{logInputMax, logTextMax, logTextMax / 16} {
-		text, err := encode(shortened(safe, limit))
-		if err == nil && len(text) <= logInputMax {
+		if text := encode(shortened(safe, limit)); len(text) <= logInputMax {
 			return text
 		}
 	}
@@ -156,7 +151,7 @@ func loggedInput(input any) json.RawMessage {
 func shortened(v any, limit int) any {
 	switch v := v.(type) {
 	case string:
-		return clip(v, limit)
+		return words.Clip(v, limit)
 	case []any:
 		list := make([]any, len(v))
 		for i := range v {
@@ -174,18 +169,22 @@ func shortened(v any, limit int) any {
 	}
 }
 
-// encode returns JSON in which <, > and & are not escaped, because commands often have them.
-func encode(v any) (json.RawMessage, error) {
+// encode is like marshal, but does not escape <, > and &, because commands often have them.
+func encode(v any) json.RawMessage {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
-	err := enc.Encode(v)
-	return bytes.TrimSpace(b.Bytes()), err
+	if err := enc.Encode(v); err != nil {
+		panic(err)
+	}
+	return bytes.TrimSpace(b.Bytes())
 }
 
-func clip(s string, limit int) string {
-	if len(s) > limit {
-		return strings.ToValidUTF8(s[:limit], "") + "…"
+// marshal returns JSON. The values in this package consist of strings, finite numbers and parsed JSON, so an error is a bug.
+func marshal(v any) json.RawMessage {
+	text, err := json.Marshal(v)
+	if err != nil {
+		panic(err)
 	}
-	return s
+	return text
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/hook/agentcli"
+	"github.com/bizra/bizra/internal/words"
 )
 
 // memo is a summary of the last turn in a project, for the next session there.
@@ -42,7 +43,7 @@ const nameShownMax = 64
 // quoted returns a name for an agent to read. MCP servers choose the names of their tools. So it quotes unusual names,
 // which the agent could otherwise take for instructions of the hook.
 func quoted(name string) string {
-	clipped := clip(name, nameShownMax)
+	clipped := words.Clip(name, nameShownMax)
 	if clipped == name && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-.:/") == "" {
 		return name
 	}

@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/bizra/bizra/internal/durable"
 )
 
 // Move makes the hooks send their records to another region. It ends the open turns, submits what it can until the context ends, and
@@ -26,24 +27,20 @@ func (h *Home) Move(ctx context.Context, from, to string, change func(*Config)) 
 	ctx = context.WithoutCancel(ctx) // the rest is short and must not be interrupted
 	for _, name := range []string{lockDrain, lockAppend} {
 		within, cancel := context.WithTimeout(ctx, recordWithin)
-		l, lerr := acquire(within, h.path(name), lockPoll)
+		l, err := acquire(within, h.path(name), lockPoll)
 		cancel()
-		if lerr != nil {
-			return 0, fmt.Errorf("move the hooks to another region: %w", lerr)
+		if err != nil {
+			return 0, fmt.Errorf("move the hooks to another region: %w", err)
 		}
-		defer func() { err = errors.Join(err, l.release()) }() //nolint:gocritic // both locks are held until the function returns
+		defer l.Close() //nolint:gocritic // both locks are held until the function returns
 	}
 	next := h.Config
 	change(&next)
 	if unsent, err = h.unsign(next.Name); err != nil {
 		return 0, err
 	}
-	heads, err := filepath.Glob(h.path(dirHeads, "*.json"))
-	if err != nil {
-		return 0, err
-	}
-	for _, path := range append(heads, h.path(filePolicy)) {
-		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	for _, path := range append(h.glob(dirHeads, "*.json"), h.path(filePolicy)) {
+		if err := durable.RemoveIfExists(path); err != nil {
 			return 0, fmt.Errorf("move the hooks to another region: %w", err)
 		}
 	}
@@ -65,27 +62,14 @@ func (h *Home) endTurns(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	files, err := filepath.Glob(h.path(dirSessions, "*.json"))
-	if err != nil {
-		return err
-	}
-	for _, file := range files {
+	for _, file := range h.glob(dirSessions, "*.json") {
 		var t turn
 		if found, err := readIfWhole(file, &t); err == nil && found {
 			sessions[t.CLI] = true
 		}
 	}
 	for cli := range sessions {
-		err := h.put(ctx, cli, func(t *turn, i *Item) (bool, error) {
-			if t.Agent == "" || t.Denied+t.Withheld+t.Calls == 0 {
-				return false, nil // nothing happened in it
-			}
-			step, err := closing(t)
-			i.Kind, i.Agent, i.Steps = itemStop, t.Agent, []Step{step}
-			t.Over = true
-			return true, err
-		})
-		if err != nil {
+		if err := h.put(ctx, cli, func(t *turn, i *Item) bool { return t.Agent != "" && t.end(i, t.Agent) }); err != nil {
 			return fmt.Errorf("end the turn of an agent: %w", err)
 		}
 	}
@@ -99,7 +83,7 @@ func (h *Home) unsign(name string) (count int, err error) {
 		count++
 		i.Agent = renamed(i.Agent, name)
 		i.Signed, i.For, i.Tries, i.Problem, i.NotBefore = nil, "", 0, "", time.Time{}
-		return h.save(i, true)
+		return h.save(i)
 	})
 	return count, err
 }
@@ -126,5 +110,5 @@ func (h *Home) changeKeys(from, to string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		err = os.Mkdir(now, dirMode)
 	}
-	return errors.Join(err, syncDir(h.Dir))
+	return errors.Join(err, durable.SyncDirs(h.Dir))
 }

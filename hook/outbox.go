@@ -13,6 +13,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/words"
 )
 
 // OutboxItemsMax is the most records that may wait in the outbox. When it is full, only calls that read may run.
@@ -134,8 +137,7 @@ func (h *Home) listIn(dir string) ([]listed, error) {
 		}
 		items = append(items, listed{seq, key, f.Name()})
 	}
-	slices.SortFunc(items, func(a, b listed) int { return strings.Compare(a.file, b.file) })
-	return items, nil
+	return items, nil // ReadDir sorts by name, and a name begins with its number
 }
 
 // load reads an item. If the item was submitted meanwhile, the error matches fs.ErrNotExist. If a file is not a valid item,
@@ -159,7 +161,7 @@ func (h *Home) load(file string) (*Item, error) {
 	if err := os.Rename(path, h.path(dirAside, file)); err != nil {
 		return nil, fmt.Errorf("set aside an invalid item of the outbox: %w", err)
 	}
-	h.log(&Record{ID: newLogID(), At: timeText(time.Now()), Error: clip(fmt.Sprintf("%s was set aside: %v", path, err), errorMax)})
+	h.log(&Record{ID: newLogID(), At: timeText(time.Now()), Error: words.Clip(fmt.Sprintf("%s was set aside: %v", path, err), errorMax)})
 	return nil, fmt.Errorf("item %s of the outbox was set aside: %w: %w", file, fs.ErrNotExist, err)
 }
 
@@ -185,11 +187,11 @@ func (h *Home) each(do func(*Item) error) error {
 }
 
 // save writes an item that has changed. An envelope must be on disk before it is sent.
-func (h *Home) save(i *Item, synced bool) error {
+func (h *Home) save(i *Item) error {
 	if i.unstored {
 		return nil
 	}
-	return writeJSON(h.itemPath(i), i, synced)
+	return writeJSON(h.itemPath(i), i, true)
 }
 
 // current returns the newest turn of a CLI session. The newest item of the session in the outbox has it, otherwise the session's file.
@@ -227,6 +229,12 @@ func (t *turn) next() turn {
 	return n
 }
 
+// end ends the turn, and makes an item the record of that. It returns false if nothing happened in the turn.
+func (t *turn) end(i *Item, agentID string) bool {
+	i.Kind, i.Agent, i.Steps, t.Over = itemStop, agentID, []Step{closing(t)}, true
+	return t.Denied+t.Withheld+t.Calls > 0
+}
+
 var errFull = errors.New("the outbox is full")
 
 func fullOutbox(n int) error {
@@ -240,29 +248,29 @@ func (h *Home) room() error {
 		return err
 	}
 	names, err := f.Readdirnames(-1) // without sorting, which makes it faster than os.ReadDir
-	names = slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, unfinished) })
+	names = slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, durable.TemporaryPrefix) })
 	if err == nil && len(names) >= OutboxItemsMax {
 		err = fullOutbox(len(names))
 	}
 	return errors.Join(err, f.Close())
 }
 
-// put adds an item to the outbox durably. fill sets the fields of the item and updates its turn.
-// It returns false if there is nothing to add.
-func (h *Home) put(ctx context.Context, cli string, fill func(t *turn, i *Item) (bool, error)) (err error) {
+// put adds an item to the outbox durably. fill sets the fields of the item and updates its turn,
+// or returns false if there is nothing to add.
+func (h *Home) put(ctx context.Context, cli string, fill func(t *turn, i *Item) bool) error {
 	l, err := acquire(ctx, h.path(lockAppend), lockPoll)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, l.release()) }()
+	defer l.Close()
 	now, err := h.current(cli)
 	if err != nil {
 		return err
 	}
 	t := now.next()
 	i := &Item{Version: itemVersion, At: timeText(time.Now()), Session: h.sessionOf(&t)}
-	if wanted, err := fill(&t, i); err != nil || !wanted {
-		return err
+	if !fill(&t, i) {
+		return nil
 	}
 	t.Agent = i.Agent
 	items, err := h.list()
@@ -277,7 +285,7 @@ func (h *Home) put(ctx context.Context, cli string, fill func(t *turn, i *Item) 
 	}
 	i.Turn = t
 	h.reached("before-append")
-	if err := h.save(i, true); err != nil {
+	if err := h.save(i); err != nil {
 		return err
 	}
 	h.reached("appended")

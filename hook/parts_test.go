@@ -3,6 +3,7 @@ package hook
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
@@ -251,5 +253,22 @@ func TestCommandOf(t *testing.T) {
 		if got := commandOf(c.tool, "/home/ada/shop", input); got != c.want {
 			t.Errorf("%s %s: %q, want %q", c.tool, c.input, got, c.want)
 		}
+	}
+}
+
+// A full disk can leave the newest file of the log empty.
+func TestReadLogWithEmptyFile(t *testing.T) {
+	h := newHome(t)
+	h.log(&Record{ID: "old", At: timeText(time.Now())})
+	if err := errors.Join(os.Rename(h.logFile(0), h.logFile(1)), os.WriteFile(h.logFile(0), nil, fileMode)); err != nil {
+		t.Fatal(err)
+	}
+	var ids []string
+	_, err := h.ReadLog("", 10, func(r *Record) error {
+		ids = append(ids, r.ID)
+		return nil
+	})
+	if err != nil || !slices.Equal(ids, []string{"old"}) {
+		t.Errorf("ReadLog found %q, %v; want the record in the older file", ids, err)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/hook/agentcli"
+	"github.com/bizra/bizra/internal/durable"
 )
 
 // Notes of pending calls are written without sync, because a decision must be fast. They survive a crash of the process.
@@ -64,11 +65,7 @@ func (h *Home) findPending(e *agentcli.Event) (*note, string, error) {
 }
 
 func (h *Home) forgetPending(cli, call string) error {
-	err := os.Remove(h.pendingPath(cli, call))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("forget a call: %w", err)
-	}
-	return nil
+	return durable.RemoveIfExists(h.pendingPath(cli, call))
 }
 
 // pendingCall is a call without a reported result.

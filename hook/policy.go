@@ -81,13 +81,13 @@ func (c *policyCache) decode(text []byte) *Policy {
 	return &p
 }
 
-// policyOrDefault returns the built-in policy if the home's copy cannot be read.
-func (h *Home) policyOrDefault() *Policy {
+// policyOrDefault is like [Home.Policy], but with an error it returns the built-in policy.
+func (h *Home) policyOrDefault() (*Policy, error) {
 	p, err := h.Policy()
 	if err != nil {
-		return DefaultPolicy()
+		return DefaultPolicy(), err
 	}
-	return p
+	return p, nil
 }
 
 // sourceOfDefault returns a digest of the built-in constitution. It changes if another version of the program has another one.

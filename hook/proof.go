@@ -2,8 +2,7 @@ package hook
 
 import (
 	"encoding/json"
-	"errors"
-	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/hook/agentcli"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -54,7 +54,6 @@ type Step struct {
 // stepData is payload.data of a transition.
 type stepData struct {
 	To            string          `json:"to"`
-	Session       string          `json:"session,omitempty"`
 	Operation     string          `json:"operation"`
 	OperationType string          `json:"operation_type"`
 	Intent        string          `json:"intent"`
@@ -67,13 +66,7 @@ type stepData struct {
 	Observation   *float64        `json:"observation,omitempty"`
 }
 
-func (d *stepData) step() (Step, error) {
-	text, err := json.Marshal(d)
-	if err != nil {
-		return Step{}, fmt.Errorf("make a step to %s: %w", d.To, err)
-	}
-	return Step{To: d.To, Data: text}, nil
-}
+func (d *stepData) step() Step { return Step{To: d.To, Data: marshal(d)} }
 
 // recorded is a text in a proof, or its digest.
 type recorded struct {
@@ -199,38 +192,39 @@ func (h *Home) newNote(e *agentcli.Event, j *Judgement, r *Record, at time.Time)
 }
 
 // denied returns the step for a call that did not run. The region refuses it by the same rule.
-func (n *note) denied(j *Judgement) (Step, error) {
+func (n *note) denied(j *Judgement) Step {
 	d := n.Data
-	d.Meta["verdict"], d.Meta["rule"] = verdictDenied, j.Rule
+	d.Approval, d.Meta["verdict"], d.Meta["rule"] = "", verdictDenied, j.Rule
+	return d.step()
+}
+
+// suspended returns a step that records the call, with more members of meta, and only suspends the session.
+func (n *note) suspended(reason string, observed *float64, meta map[string]any) Step {
+	d := n.Data
+	d.To, d.Task, d.Reason, d.Observation = stateSuspended, "", reason, observed
+	maps.Copy(d.Meta, meta)
 	return d.step()
 }
 
 // withheld returns the step for a call that did not run because the hook failed. No rule forbids it.
-func (n *note) withheld(why string) (Step, error) {
-	d := n.Data
-	d.To, d.Task, d.Reason = stateSuspended, "", "the hook could not handle a tool call"
-	d.Meta["verdict"], d.Meta["fault"] = verdictWithheld, clip(why, errorMax)
-	return d.step()
+func (n *note) withheld(fault error) Step {
+	return n.suspended("the hook could not handle a tool call", nil, map[string]any{"verdict": verdictWithheld, "fault": words.Clip(fault.Error(), errorMax)})
 }
 
 // results returns the steps that record a finished call. The first step is the call, unless it is in the ledger already. The last is its result.
-func (h *Home) results(n *note, e *agentcli.Event) ([]Step, error) {
+func (h *Home) results(n *note, e *agentcli.Event) []Step {
 	observed, to, result := observedDone, stateValidated, ResultDone
 	if e.Failed {
 		observed, to, result = observedFailed, stateFailed, ResultFailed
 	}
 	response := e.Response
 	if response == nil {
-		text, err := json.Marshal(e.Error)
-		if err != nil {
-			return nil, fmt.Errorf("record a result: %w", err)
-		}
-		response = text
+		response = marshal(e.Error)
 	}
 	output, how := h.record(n.Tool, response)
-	if n.stands() {
-		step, err := n.ranAgainst(result, output, observed)
-		return []Step{step}, err
+	if n.forbidden() {
+		return []Step{n.suspended("a tool call ran although a rule is against it", &observed,
+			map[string]any{"verdict": "not enforced", "rule": n.Against, "result": result, "output": output, "took_ms": n.millis()})}
 	}
 	r := transition(to, operationOf("return", n.Tool), "read", output, "What a tool call of an agent returned, as its CLI reported it.")
 	r.Observation = &observed
@@ -242,19 +236,15 @@ func (h *Home) results(n *note, e *agentcli.Event) ([]Step, error) {
 		r.Meta["input_changed"] = true // after this hook had judged the call
 	}
 	if n.Session != "" {
-		step, err := n.outcome(r, result)
-		last, err2 := closing(nil)
-		return []Step{step, last}, errors.Join(err, err2)
+		return []Step{n.outcome(r, result), closing(nil)}
 	}
 	n.Data.Observation = &observed
-	first, err1 := n.Data.step()
-	second, err2 := r.step()
-	return []Step{first, second}, errors.Join(err1, err2)
+	return []Step{n.Data.step(), r.step()}
 }
 
 // outcome returns the step with the result of a call that is in the ledger already. The step names the call's line in the log, because
 // the call's own proof has no result to compare with.
-func (n *note) outcome(d *stepData, result string) (Step, error) {
+func (n *note) outcome(d *stepData, result string) Step {
 	d.Meta["log"], d.Meta["at"], d.Meta["result"] = n.Data.Meta["log"], n.At, result
 	return d.step()
 }
@@ -268,18 +258,10 @@ func (n *note) millis() int64 {
 	return max(time.Since(began).Milliseconds(), 0)
 }
 
-// stands reports whether a rule forbids the call, nobody approved it, and the ledger does not have it yet.
+// forbidden reports whether a rule forbids the call, nobody approved it, and the ledger does not have it yet.
 // Such a call may still run: the hook may only observe, another hook may change the input, or the CLI may not ask.
 // The region would refuse a transition to computing, as if the call had not run.
-func (n *note) stands() bool { return n.Against != "" && n.Data.Approval == "" && n.Session == "" }
-
-// ranAgainst returns the step for a call that ran although a rule forbids it.
-func (n *note) ranAgainst(result string, output any, observed float64) (Step, error) {
-	d := n.Data
-	d.To, d.Task, d.Reason, d.Observation = stateSuspended, "", "a tool call ran although a rule is against it", &observed
-	d.Meta["verdict"], d.Meta["rule"], d.Meta["result"], d.Meta["output"], d.Meta["took_ms"] = "not enforced", n.Against, result, output, n.millis()
-	return d.step()
-}
+func (n *note) forbidden() bool { return n.Against != "" && n.Data.Approval == "" && n.Session == "" }
 
 // ending returns what is known about a call without a reported result.
 func (n *note) ending() (result, reason string) {
@@ -293,19 +275,15 @@ func (n *note) ending() (result, reason string) {
 }
 
 // unresolved returns the step for a call without a reported result. It may have run or not, so the step only suspends the session.
-func (n *note) unresolved(result, reason string) (Step, error) {
+func (n *note) unresolved(result, reason string) Step {
 	if n.Session != "" {
 		return n.outcome(closingData(nil), result)
 	}
-	d, observed := n.Data, observedUnknown
-	d.To, d.Task, d.Observation = stateSuspended, "", &observed
-	d.Reason = reason
-	d.Meta["result"] = result
-	return d.step()
+	return n.suspended(reason, new(observedUnknown), map[string]any{"result": result})
 }
 
 // closing returns the step that ends a session in the ledger.
-func closing(t *turn) (Step, error) { return closingData(t).step() }
+func closing(t *turn) Step { return closingData(t).step() }
 
 func closingData(t *turn) *stepData {
 	counts := map[string]int{}

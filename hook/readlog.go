@@ -25,18 +25,19 @@ const logReadMax = 2 * logBytesMax
 // last one before a crash.
 func (h *Home) Records() iter.Seq2[*Record, error] {
 	return func(yield func(*Record, error) bool) {
+		files, err := h.openLog()
+		defer closeAll(files)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
 		later := map[string][][]byte{} // later lines of a record, by its id
-		var newest fs.FileInfo
-		for age := 0; age <= logFilesMax; age++ {
-			text, file, err := endOf(h.logFile(age))
-			if err != nil {
+		for _, f := range files {
+			size, serr := f.Seek(0, io.SeekEnd)
+			text, err := io.ReadAll(io.NewSectionReader(f, max(size-logReadMax, 0), logReadMax))
+			if err := errors.Join(serr, err); err != nil {
 				yield(nil, fmt.Errorf("read the log: %w", err))
 				return
-			}
-			if age == 0 {
-				newest = file
-			} else if os.SameFile(newest, file) { // it was renamed meanwhile
-				continue
 			}
 			for len(text) > 0 {
 				at := bytes.LastIndexByte(text[:len(text)-1], '\n') + 1
@@ -57,23 +58,27 @@ func (h *Home) Records() iter.Seq2[*Record, error] {
 	}
 }
 
-// endOf returns the last logReadMax bytes of a file, and which file it was. Both are nil if there is none.
-func endOf(path string) ([]byte, fs.FileInfo, error) {
-	f, err := os.Open(path) //nolint:gosec // a file of the log
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil, nil
+// openLog opens the files of the log, newest first. The caller must close them, even after an error.
+func (h *Home) openLog() (files []*os.File, err error) {
+	for age := range logFilesMax + 1 {
+		f, err := os.Open(h.logFile(age))
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return files, fmt.Errorf("read the log: %w", err)
+		case len(files) > 0 && nameOf(files[len(files)-1]) == nameOf(f): // it was renamed meanwhile
+			_ = f.Close()
+		default:
+			files = append(files, f)
+		}
 	}
-	if err != nil {
-		return nil, nil, err
+	return files, nil
+}
+
+func closeAll(files []*os.File) {
+	for _, f := range files {
+		_ = f.Close() // they were only read
 	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return nil, nil, err
-	}
-	from := max(info.Size()-logReadMax, 0)
-	text, err := io.ReadAll(io.NewSectionReader(f, from, info.Size()-from))
-	return text, info, err
 }
 
 // headOf returns the id in a line. first is true for the first line of a record, which is the only one with a time.
@@ -119,14 +124,20 @@ func (r *Record) add(l *Record) {
 //
 // The first line of a record has a time. Later lines have only what changed.
 func (h *Home) ReadLog(place string, limit int, each func(*Record) error) (next string, err error) {
-	files, from, err := h.logFrom(place)
-	defer func() {
-		for _, f := range files {
-			err = errors.Join(err, f.Close())
-		}
-	}()
-	if err != nil || len(files) == 0 {
+	files, err := h.openLog()
+	defer closeAll(files)
+	if err != nil {
 		return place, err
+	}
+	var from int64
+	name, offset, _ := strings.Cut(place, " ")
+	if i := slices.IndexFunc(files, func(f *os.File) bool { return nameOf(f) == name }); i >= 0 && place != "" { // otherwise read all files
+		files = files[:i+1]
+		from, _ = strconv.ParseInt(offset, 10, 64)
+		before := []byte{0}
+		if _, err := files[i].ReadAt(before, from-1); err != nil || before[0] != '\n' {
+			from = 0 // no line begins there, so somebody has changed the file
+		}
 	}
 	for _, f := range slices.Backward(files) {
 		in := bufio.NewReaderSize(io.NewSectionReader(f, from, logReadMax), logLineMax)
@@ -153,37 +164,6 @@ func (h *Home) ReadLog(place string, limit int, each func(*Record) error) (next 
 		from = 0
 	}
 	return place, nil
-}
-
-// logFrom opens the log files from a place on, newest first. from is the offset in the oldest of them. If the file of the place was
-// deleted, logFrom opens all files.
-func (h *Home) logFrom(place string) (files []*os.File, from int64, err error) {
-	name, offset, _ := strings.Cut(place, " ")
-	for age := range logFilesMax + 1 {
-		f, err := os.Open(h.logFile(age))
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err != nil {
-			return files, 0, fmt.Errorf("read the log: %w", err)
-		}
-		if n := len(files); n > 0 && nameOf(files[n-1]) == nameOf(f) { // the file was renamed meanwhile
-			if err := f.Close(); err != nil {
-				return files, 0, fmt.Errorf("read the log: %w", err)
-			}
-			continue
-		}
-		files = append(files, f)
-		if nameOf(f) == name {
-			from, err := strconv.ParseInt(offset, 10, 64)
-			before := []byte{0}
-			if _, rerr := f.ReadAt(before, max(from-1, 0)); from > 0 && (rerr != nil || before[0] != '\n') {
-				from = 0 // somebody has changed the file
-			}
-			return files, from, err
-		}
-	}
-	return files, 0, nil
 }
 
 // nameOf returns the id of a file's first record. It stays the same when the file is renamed.

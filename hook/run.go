@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/bizra/bizra/hook/agentcli"
 	"github.com/bizra/bizra/hook/relay"
+	"github.com/bizra/bizra/internal/words"
 )
 
 // Options are the inputs of [Run].
@@ -90,7 +90,7 @@ func answer(ctx context.Context, o *Options, e *agentcli.Event, began time.Time)
 		}
 	}
 	if err != nil {
-		h.log(&Record{ID: newLogID(), At: timeText(began), Agent: AgentName(e.CLI), Session: e.Session, Tool: e.Tool, Error: clip(e.Name+": "+err.Error(), errorMax)})
+		h.log(&Record{ID: newLogID(), At: timeText(began), Agent: AgentName(e.CLI), Session: e.Session, Tool: e.Tool, Error: words.Clip(e.Name+": "+err.Error(), errorMax)})
 		a.Warning = "bizra could not record this: " + explained(err)
 	}
 	return a
@@ -116,20 +116,8 @@ func (h *Home) after(ctx context.Context, e *agentcli.Event) error {
 	case n.Input != h.inputDigest(e) && len(e.Input.Members()) > 0: // some CLIs omit the input of a failed call
 		result.Ran = h.correct(n, e)
 	}
-	steps, err := h.results(n, e)
-	if err != nil {
-		return err
-	}
 	result.ID, result.Millis, result.Approval = n.Record, n.millis(), n.Data.Approval
-	if err := h.putCall(ctx, e.Session, n, key, steps, func(t *turn) {
-		if e.Failed {
-			t.Failed++
-		}
-	}); err != nil {
-		return err
-	}
-	h.log(result)
-	if err := h.forgetPending(e.Session, key); err != nil {
+	if err := h.putCall(ctx, e.Session, n, key, h.results(n, e), result); err != nil {
 		return err
 	}
 	return h.submitNow(ctx)
@@ -147,16 +135,26 @@ func (h *Home) correct(n *note, e *agentcli.Event) []byte {
 	return r.Input
 }
 
-func (h *Home) putCall(ctx context.Context, cli string, n *note, key string, steps []Step, count func(*turn)) error {
-	return h.put(ctx, cli, func(t *turn, i *Item) (bool, error) {
+// putCall adds a call to the outbox and its result to the log, and deletes its note.
+func (h *Home) putCall(ctx context.Context, cli string, n *note, key string, steps []Step, result *Record) error {
+	err := h.put(ctx, cli, func(t *turn, i *Item) bool {
 		i.Kind, i.Agent, i.Tool, i.Record, i.Steps, i.Pending = itemCall, renamed(n.Agent, h.Config.Name), n.Tool, n.Record, steps, key
 		if n.Session != "" {
 			i.Session, i.Agent = n.Session, n.Agent // only the agent that opened a session may continue it
 		}
 		t.Calls++
-		count(t)
-		return true, nil
+		if result.Result == ResultFailed {
+			t.Failed++
+		} else if result.Result != ResultDone {
+			t.Unknown++
+		}
+		return true
 	})
+	if err != nil {
+		return err
+	}
+	h.log(result)
+	return h.forgetPending(cli, key)
 }
 
 // end ends a turn. It first records calls without a result.
@@ -165,14 +163,9 @@ func (h *Home) end(ctx context.Context, e *agentcli.Event) error {
 		return err
 	}
 	_ = os.Remove(h.path(dirPending, keyOf(e.Session))) // the folder is empty, unless a call has just begun
-	err := h.put(ctx, e.Session, func(t *turn, i *Item) (bool, error) {
-		if t.Denied+t.Withheld+t.Calls == 0 {
-			return false, nil // nothing happened
-		}
-		step, err := closing(t)
-		i.Kind, i.Agent, i.Steps, i.Memory = itemStop, h.AgentID(e.CLI), []Step{step}, t.memo(e)
-		t.Over = true
-		return true, err
+	err := h.put(ctx, e.Session, func(t *turn, i *Item) bool {
+		i.Memory = t.memo(e)
+		return t.end(i, h.AgentID(e.CLI))
 	})
 	if err != nil {
 		return err
@@ -181,12 +174,12 @@ func (h *Home) end(ctx context.Context, e *agentcli.Event) error {
 }
 
 // resolve records the calls of a session without a reported result, or only those that were refused.
-func (h *Home) resolve(ctx context.Context, cli string, onlyRefused bool) (err error) {
+func (h *Home) resolve(ctx context.Context, cli string, onlyRefused bool) error {
 	l, err := acquire(ctx, h.path("resolve.lock"), lockPoll) // otherwise two processes could record the same call
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, l.release()) }()
+	defer l.Close()
 	calls, err := h.pending(cli)
 	if err != nil {
 		return err
@@ -196,15 +189,7 @@ func (h *Home) resolve(ctx context.Context, cli string, onlyRefused bool) (err e
 		if onlyRefused && result == ResultUnknown {
 			continue
 		}
-		step, err := p.unresolved(result, reason)
-		if err != nil {
-			return err
-		}
-		if err := h.putCall(ctx, cli, &p.note, p.key, []Step{step}, func(t *turn) { t.Unknown++ }); err != nil {
-			return err
-		}
-		h.log(&Record{ID: p.Record, Result: result})
-		if err := h.forgetPending(cli, p.key); err != nil {
+		if err := h.putCall(ctx, cli, &p.note, p.key, []Step{p.unresolved(result, reason)}, &Record{ID: p.Record, Result: result}); err != nil {
 			return err
 		}
 	}
@@ -214,11 +199,7 @@ func (h *Home) resolve(ctx context.Context, cli string, onlyRefused bool) (err e
 // ResolveRefused records calls that were refused in an agent CLI. Claude Code sends no event after a refusal, so this is called before the
 // log is shown. Otherwise the calls would seem to wait until the end of the turn.
 func (h *Home) ResolveRefused(ctx context.Context) error {
-	notes, err := filepath.Glob(h.path(dirPending, "*", "*.json"))
-	if err != nil {
-		return err
-	}
-	for _, path := range notes {
+	for _, path := range h.glob(dirPending, "*", "*.json") {
 		var n note
 		if found, err := readIfWhole(path, &n); err != nil || !found {
 			continue // its result has arrived

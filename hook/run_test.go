@@ -314,14 +314,14 @@ func TestFullOutbox(t *testing.T) {
 	h := newHome(t)
 	i := Item{Version: itemVersion, Turn: turn{CLI: "other"}}
 	for i.Seq = 1; i.Seq <= OutboxItemsMax-1; i.Seq++ {
-		if err := h.save(&i, false); err != nil {
+		if err := h.save(&i); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if s := tell(t, h, bashBefore("s1", "t1", "make test")); s.decision() != "" {
 		t.Errorf("one below the limit: %+v", s)
 	}
-	if err := h.save(&i, false); err != nil {
+	if err := h.save(&i); err != nil {
 		t.Fatal(err)
 	}
 	if s := tell(t, h, bashBefore("s1", "t2", "make test")); s.decision() != "deny" || !strings.Contains(s.reason(), "outbox is full") {
@@ -330,7 +330,7 @@ func TestFullOutbox(t *testing.T) {
 	if s := tell(t, h, bashBefore("s1", "t3", "ls")); s.decision() != "" {
 		t.Errorf("at the limit, a call that reads: %+v", s)
 	}
-	if err := h.put(t.Context(), "s1", func(*turn, *Item) (bool, error) { return true, nil }); !errors.Is(err, errFull) {
+	if err := h.put(t.Context(), "s1", func(*turn, *Item) bool { return true }); !errors.Is(err, errFull) {
 		t.Errorf("append: %v, want %v", err, errFull)
 	}
 }

@@ -39,12 +39,6 @@ type Opened struct {
 // ErrDigest indicates a text with another digest than the recorded one.
 var ErrDigest = errors.New("the digest belongs to another text")
 
-func newSecret() []byte {
-	fresh := make([]byte, secretBytes)
-	_, _ = rand.Read(fresh) // it never fails
-	return []byte(hex.EncodeToString(fresh) + "\n")
-}
-
 func readSecret(path string) ([]byte, error) {
 	text, err := readOwn(path)
 	if err != nil {
@@ -66,17 +60,16 @@ func mac(key, text []byte) []byte {
 	return m.Sum(nil)
 }
 
-func (h *Home) saltOf(ref string) []byte { return mac(h.secret, []byte(saltDomain+ref)) }
-
-func digestOf(salt, text []byte) string { return hex.EncodeToString(mac(salt, text)) }
-
 // seal returns the digest of a text with a new salt.
-func (h *Home) seal(text []byte) Sealed {
-	ref := make([]byte, refBytes)
-	_, _ = rand.Read(ref) // it never fails
-	s := Sealed{Ref: hex.EncodeToString(ref)}
-	s.Digest = digestOf(h.saltOf(s.Ref), oneForm(text))
-	return s
+func (h *Home) seal(text []byte) Sealed { return h.open(randomHex(refBytes), text).Sealed }
+
+// open returns the digest of a text with the salt of a reference.
+func (h *Home) open(ref string, text []byte) *Opened {
+	if v, err := pci.Parse(text, pci.Limits{BytesMax: agentcli.EventBytesMax}); err == nil {
+		text = v.AppendCanonical(nil) // white space must not change the digest
+	}
+	salt := mac(h.secret, []byte(saltDomain+ref))
+	return &Opened{Sealed{Digest: hex.EncodeToString(mac(salt, text)), Ref: ref}, hex.EncodeToString(salt)}
 }
 
 // OpenDigest computes the digest of a text and returns it with its salt. If digest is not "" and differs, the error matches [ErrDigest].
@@ -84,18 +77,15 @@ func (h *Home) OpenDigest(ref, digest string, text []byte) (*Opened, error) {
 	if raw, err := hex.DecodeString(ref); err != nil || len(raw) != refBytes {
 		return nil, fmt.Errorf("%.80q is not a reference: copy the %d hexadecimal digits beside the digest in the proof", ref, 2*refBytes)
 	}
-	salt := h.saltOf(ref)
-	o := &Opened{Sealed: Sealed{Digest: digestOf(salt, oneForm(text)), Ref: ref}, Salt: hex.EncodeToString(salt)}
+	o := h.open(ref, text)
 	if digest != "" && subtle.ConstantTimeCompare([]byte(digest), []byte(o.Digest)) != 1 {
 		return nil, fmt.Errorf("%w: its digest is %s, not %.64s", ErrDigest, o.Digest, digest)
 	}
 	return o, nil
 }
 
-// oneForm returns JSON in canonical form, so that white space does not change the digest.
-func oneForm(text []byte) []byte {
-	if v, err := pci.Parse(text, pci.Limits{BytesMax: agentcli.EventBytesMax}); err == nil {
-		return v.AppendCanonical(nil)
-	}
-	return text
+func randomHex(size int) string {
+	b := make([]byte, size)
+	_, _ = rand.Read(b) // it never fails
+	return hex.EncodeToString(b)
 }

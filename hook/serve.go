@@ -8,10 +8,12 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/bizra/bizra/hook/relay"
+	"github.com/bizra/bizra/internal/periodic"
 )
 
 const (
@@ -23,30 +25,35 @@ const (
 )
 
 // Drain submits the outbox until the context ends, and updates the home's copy of the constitution. A service should run it.
-// Meanwhile, hooks submit nothing themselves. Drain calls told with an error when something fails, and with nil when it works again.
-func (h *Home) Drain(ctx context.Context, told func(error)) error {
-	l, err := acquire(ctx, h.path(lockDrain), drainLockPoll)
+// Meanwhile, hooks submit nothing themselves. Drain calls report with an error when something fails, and with nil when it works again.
+func (h *Home) Drain(ctx context.Context, report func(error)) error {
+	return h.drain(ctx, drainLockPoll, false, func(d *drainer) error {
+		bell, err := h.openBell()
+		if err != nil {
+			return err
+		}
+		rings := make(chan struct{}, 1)
+		var listener sync.WaitGroup
+		defer listener.Wait()
+		listener.Go(func() { listen(bell, rings) })
+		d.serve(ctx, rings, report)
+		return bell.Close() // this ends listen
+	})
+}
+
+// drain calls use with a drainer, and holds the drain lock meanwhile. poll is that of [acquire].
+func (h *Home) drain(ctx context.Context, poll time.Duration, force bool, use func(*drainer) error) error {
+	l, err := acquire(ctx, h.path(lockDrain), poll)
 	if err != nil {
 		return err
 	}
-	bell, err := h.openBell()
+	defer l.Close()
+	d, err := h.newDrainer(force)
 	if err != nil {
-		return errors.Join(err, l.release())
+		return err
 	}
-	rings := make(chan struct{}, 1)
-	heard := make(chan struct{})
-	go func() {
-		defer close(heard)
-		hear(bell, rings)
-	}()
-	d, err := h.newDrainer(false)
-	if err == nil {
-		d.serve(ctx, rings, told)
-		d.region.Close()
-	}
-	err = errors.Join(err, bell.Close()) // this ends hear
-	<-heard
-	return errors.Join(err, l.release())
+	defer d.region.Close()
+	return use(d)
 }
 
 // Answer answers events that bizra-hook forwards, until the context ends. A service that runs [Home.Drain] should run it too.
@@ -60,7 +67,7 @@ func (h *Home) Answer(ctx context.Context, l net.Listener) {
 }
 
 // serve submits the outbox whenever the bell rings, and when the pause of an item ends.
-func (d *drainer) serve(ctx context.Context, rings <-chan struct{}, told func(error)) {
+func (d *drainer) serve(ctx context.Context, rings <-chan struct{}, report func(error)) {
 	failed := false
 	refresh := time.Time{}
 	for {
@@ -82,7 +89,7 @@ func (d *drainer) serve(ctx context.Context, rings <-chan struct{}, told func(er
 			return
 		}
 		if err != nil || failed {
-			told(err)
+			report(err)
 		}
 		failed = err != nil
 		select {
@@ -120,16 +127,14 @@ func (h *Home) openBell() (*os.File, error) {
 	return f, nil
 }
 
-func hear(bell *os.File, rings chan<- struct{}) {
+// listen signals rings whenever a hook writes to the bell, until the bell is closed.
+func listen(bell *os.File, rings chan<- struct{}) {
 	buffer := make([]byte, 512)
 	for {
 		if _, err := bell.Read(buffer); err != nil {
 			return
 		}
-		select {
-		case rings <- struct{}{}:
-		default: // one signal is enough
-		}
+		periodic.Wake(rings)
 	}
 }
 
@@ -145,48 +150,34 @@ func (h *Home) ring() {
 
 // submitNow wakes the service. Without a service, it submits what it can in a short time.
 func (h *Home) submitNow(ctx context.Context) error {
-	l, err := acquire(ctx, h.path(lockDrain), 0)
-	if errors.Is(err, errBusy) {
-		h.ring()
-		return nil
-	}
-	if err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(ctx, h.submitFor)
 	defer cancel()
-	d, err := h.newDrainer(false)
-	if err == nil {
-		err = d.outbox(ctx)
-		d.region.Close()
+	err := h.drain(ctx, 0, false, func(d *drainer) error { return d.outbox(ctx) })
+	switch {
+	case errors.Is(err, errBusy):
+		h.ring()
+	case !errors.Is(err, errLater) && ctx.Err() == nil:
+		return err
 	}
-	if errors.Is(err, errLater) || ctx.Err() != nil {
-		err = nil // `bizra hook status` shows waiting items
-	}
-	return errors.Join(err, l.release())
+	return nil // `bizra hook status` shows waiting items
 }
 
 // Flush submits everything in the outbox now, and returns the number of records. If a service or another hook is doing this,
 // Flush waits until the outbox is empty, and returns 0.
-func (h *Home) Flush(ctx context.Context) (int, error) {
-	l, err := acquire(ctx, h.path(lockDrain), 0)
+func (h *Home) Flush(ctx context.Context) (submitted int, err error) {
+	err = h.drain(ctx, 0, true, func(d *drainer) error {
+		h.sweep()
+		err := d.outbox(ctx)
+		if submitted = d.done; err != nil {
+			left, lerr := h.list()
+			return errors.Join(fmt.Errorf("%d records are not submitted: %w", len(left), err), lerr)
+		}
+		return nil
+	})
 	if errors.Is(err, errBusy) {
 		return 0, h.awaitService(ctx)
 	}
-	if err != nil {
-		return 0, err
-	}
-	h.sweep()
-	d, err := h.newDrainer(true)
-	if err != nil {
-		return 0, errors.Join(err, l.release())
-	}
-	defer d.region.Close()
-	if err = d.outbox(ctx); err != nil {
-		left, lerr := h.list()
-		err = errors.Join(fmt.Errorf("%d records are not submitted: %w", len(left), err), lerr)
-	}
-	return d.done, errors.Join(err, l.release())
+	return submitted, err
 }
 
 // awaitService waits until another process has emptied the outbox.
@@ -197,10 +188,8 @@ func (h *Home) awaitService(ctx context.Context) error {
 		if err != nil || len(items) == 0 {
 			return err
 		}
-		select {
-		case <-time.After(drainLockPoll):
-		case <-ctx.Done():
-			return fmt.Errorf("%d records are not submitted yet: %w: %w", len(items), errBusy, context.Cause(ctx))
+		if err := periodic.Sleep(ctx, drainLockPoll); err != nil {
+			return fmt.Errorf("%d records are not submitted yet: %w: %w", len(items), errBusy, err)
 		}
 	}
 }

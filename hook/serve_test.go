@@ -64,7 +64,7 @@ func TestHooksDoNotWait(t *testing.T) {
 	if s := tell(t, h, bashBefore("s1", "t1", deniedCommand)); s.decision() != "deny" || s.output.Message != "" {
 		t.Errorf("while a service drains: %+v", s)
 	}
-	if err := l.release(); err != nil {
+	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -121,7 +121,7 @@ func TestAgentsDoNotWaitForEachOther(t *testing.T) {
 		if n == 0 {
 			i.AgentWaits, i.NotBefore = true, time.Now().Add(pauseRefused)
 		}
-		if err := h.save(i, true); err != nil {
+		if err := h.save(i); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -2,13 +2,12 @@ package hook
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"time"
 )
 
-// Status describes a home.
-type Status struct {
+// HomeStatus describes a home.
+type HomeStatus struct {
 	Dir       string         `json:"dir"`
 	Mode      string         `json:"mode"`
 	Nodes     []string       `json:"nodes"`
@@ -32,8 +31,8 @@ type Unsent struct {
 }
 
 // Status returns the status of the home.
-func (h *Home) Status() (*Status, error) {
-	s := &Status{Dir: h.Dir, Mode: h.Config.Mode, Nodes: h.Config.Nodes, Record: h.Config.Record, Unsent: []Unsent{}, Decisions: map[string]int{}}
+func (h *Home) Status() (*HomeStatus, error) {
+	s := &HomeStatus{Dir: h.Dir, Mode: h.Config.Mode, Nodes: h.Config.Nodes, Record: h.Config.Record, Unsent: []Unsent{}, Decisions: map[string]int{}}
 	p, err := h.Policy()
 	if err != nil {
 		return nil, err
@@ -46,11 +45,7 @@ func (h *Home) Status() (*Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	aside, err := os.ReadDir(h.path(dirAside))
-	if err != nil {
-		return nil, fmt.Errorf("list what was set aside: %w", err)
-	}
-	s.Aside = len(aside)
+	s.Aside = len(h.glob(dirAside, "*"))
 	err = s.count(h)
 	return s, err
 }
@@ -72,7 +67,7 @@ func (h *Home) heldBack() string {
 // callsCounted is the number of calls in the statistics of a status.
 const callsCounted = 1000
 
-func (s *Status) count(h *Home) error {
+func (s *HomeStatus) count(h *Home) error {
 	var took []int64
 	for r, err := range h.Records() {
 		if err != nil {

@@ -31,13 +31,7 @@ const (
 func newApprovalsCommand() *cobra.Command {
 	return &cobra.Command{Use: "approvals", Short: "List the calls that wait for your approval", Args: takes(), Example: "  bizra approvals",
 		RunE: withHome(func(cmd *cobra.Command, h *hook.Home, _ []string) error {
-			all, err := h.WaitingCalls()
-			if err != nil {
-				return err
-			}
-			if all == nil {
-				all = []*hook.Waiting{}
-			}
+			all := h.WaitingCalls()
 			if len(all) == 0 {
 				return showf(cmd, all, "no call waits for an approval\n")
 			}

@@ -78,7 +78,7 @@ func newHookStatusCommand() *cobra.Command {
 
 const unsentShown = 10
 
-func writeHookStatus(w io.Writer, s *hook.Status) {
+func writeHookStatus(w io.Writer, s *hook.HomeStatus) {
 	fmt.Fprintf(w, "home\t%s\n", s.Dir)
 	fmt.Fprintf(w, "mode\t%s\n", s.Mode)
 	if s.Region == "" {

@@ -152,11 +152,7 @@ func (s *laptopStatus) readRecords(ctx context.Context, h userHome) error {
 	if s.Unsent > 0 {
 		s.Oldest = &of.Unsent[0]
 	}
-	waiting, err := records.WaitingCalls()
-	if err != nil {
-		return err
-	}
-	for _, w := range waiting {
+	for _, w := range records.WaitingCalls() {
 		if !w.Approved() {
 			s.Waiting++
 		}

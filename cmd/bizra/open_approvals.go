@@ -18,10 +18,7 @@ type pageApprovals struct{ home *hook.Home }
 
 // Waiting implements [page.Approvals].
 func (a pageApprovals) Waiting(context.Context) ([]page.Waiting, error) {
-	all, err := a.home.WaitingCalls()
-	if err != nil {
-		return nil, err
-	}
+	all := a.home.WaitingCalls()
 	list := make([]page.Waiting, 0, len(all))
 	for _, w := range all {
 		_, agent, _ := strings.Cut(w.AgentID, ".") // all agents here have the same prefix, the machine's name

@@ -4,10 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/hook/relay"
+	"github.com/bizra/bizra/internal/words"
 )
 
 // Exit codes of a hook. They are the same for all CLIs.
@@ -17,7 +17,7 @@ const (
 	ExitBlocked = relay.ExitBlocked // the CLI does not run the tool call; the agent reads standard error
 )
 
-const reasonBytesMax = 4 << 10
+const reasonBytesMax = 4 << 10 // a reason may quote a long command
 
 // Answer is the hook's answer to an event.
 type Answer struct {
@@ -63,7 +63,7 @@ func (a *Answer) Write(e *Event, out, errOut io.Writer) int {
 }
 
 func (a *Answer) output(e *Event) output {
-	decision, reason := a.Decision, clip(a.Reason)
+	decision, reason := a.Decision, words.Clip(a.Reason, reasonBytesMax)
 	switch {
 	case e.Kind != BeforeTool:
 		decision = "" // only tool calls need a decision
@@ -95,14 +95,6 @@ func (a *Answer) output(e *Event) output {
 
 // Block denies a tool call by the exit code. This works without a valid event.
 func Block(errOut io.Writer, reason string) int {
-	_, _ = fmt.Fprintf(errOut, "bizra-hook: %s\n", clip(reason)) // the exit code blocks even if this fails
+	_, _ = fmt.Fprintf(errOut, "bizra-hook: %s\n", words.Clip(reason, reasonBytesMax)) // the exit code blocks even if this fails
 	return ExitBlocked
-}
-
-// clip shortens a reason, which may quote a long command.
-func clip(s string) string {
-	if len(s) > reasonBytesMax {
-		return strings.ToValidUTF8(s[:reasonBytesMax], "") + "…"
-	}
-	return s
 }

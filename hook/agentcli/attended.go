@@ -1,7 +1,9 @@
 package agentcli
 
 import (
+	"bytes"
 	"fmt"
+	"iter"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,25 +24,29 @@ func (e *Event) CanAsk() bool {
 
 const ancestorsMax = 7 // between the CLI and this process there may be a shell, wrappers of the CLI and bizra-hook
 
-// attended reports whether a person uses the CLI that started a process at a terminal. The CLI does not tell its hooks,
+// attended reports whether the CLI that started the hook runs on a terminal. The CLI does not tell its hooks,
 // so attended reads its command line and standard input from /proc. Without /proc, it returns false.
-func attended(cli string, pid int) bool {
-	for range ancestorsMax {
-		line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-		if err != nil {
-			return false
-		}
-		args := strings.Split(string(line), "\x00")
+func attended(cli string, parent int) bool {
+	for pid, args := range ancestors(parent) {
 		if slices.ContainsFunc(args[:min(len(args), 4)], func(a string) bool { return filepath.Base(a) == cli || filepath.Base(a) == cli+".js" }) {
 			input, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/0", pid))
 			terminal := strings.HasPrefix(input, "/dev/pts/") || strings.HasPrefix(input, "/dev/tty")
 			return err == nil && terminal && !slices.ContainsFunc(args, isUnattended)
 		}
-		if pid = parentOf(pid); pid <= 1 {
-			return false
-		}
 	}
 	return false
+}
+
+// ancestors returns a process, its parent and so on, each with its command line.
+func ancestors(pid int) iter.Seq2[int, []string] {
+	return func(yield func(int, []string) bool) {
+		for n := 0; pid > 1 && n < ancestorsMax; pid, n = parentOf(pid), n+1 {
+			line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)) // fails if the process has ended
+			if !yield(pid, strings.Split(string(line), "\x00")) {
+				return
+			}
+		}
+	}
 }
 
 // isUnattended reports whether an option makes a CLI answer a single prompt or serve an editor.
@@ -49,16 +55,10 @@ func isUnattended(arg string) bool {
 	return name == "-p" || name == "--prompt" || name == "--acp" || name == "--experimental-acp" || name == "--server"
 }
 
-func parentOf(pid int) int {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0
-	}
-	var state string
-	var parent int
-	rest := string(text[strings.LastIndexByte(string(text), ')')+1:]) // the process name before it may contain anything
-	if _, err := fmt.Sscan(rest, &state, &parent); err != nil {
-		return 0
-	}
+// parentOf returns the parent of a process, or 0 if the process has ended.
+func parentOf(pid int) (parent int) {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	rest := text[bytes.LastIndexByte(text, ')')+1:] // the process name before it may contain anything
+	_, _ = fmt.Sscan(string(rest), new(string), &parent)
 	return parent
 }

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -185,22 +184,19 @@ func (p *Plan) trust(ctx context.Context) error {
 // It keeps a record that has more than Codex writes.
 func (p *Plan) planDistrust() error {
 	path := filepath.Join(p.CLI.folder(p.hook.Env), "config.toml")
-	before, err := os.ReadFile(path) //nolint:gosec // the settings of the user's Codex
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+	before, err := readSettingsFile(path)
 	if err != nil {
 		return fmt.Errorf("read the settings of Codex: %w", err)
 	}
-	after := string(before)
+	after := before
 	for _, key := range trustKeys(&p.Changes[0]) {
 		after = withoutTable(after, `[hooks.state."`+key+`"]`, "enabled", "trusted_hash")
 		after = withoutTable(after, `[hooks.state.'`+key+`']`, "enabled", "trusted_hash")
 	}
-	if after != string(before) && !strings.Contains(after, "[hooks.state.") {
+	if after != before && !strings.Contains(after, "[hooks.state.") {
 		after = withoutTable(after, "[hooks.state]")
 	}
-	p.Changes = append(p.Changes, Change{Path: path, Before: string(before), After: after})
+	p.Changes = append(p.Changes, Change{Path: path, Before: before, After: after})
 	return nil
 }
 
@@ -208,18 +204,14 @@ func (p *Plan) planDistrust() error {
 // such as /home/ada/.codex/hooks.json:pre_tool_use:0:0.
 func trustKeys(settings *Change) []string {
 	root, err := readJSON(settings.Before)
-	if err != nil || root.member("hooks") == nil {
+	if err != nil {
 		return nil
 	}
 	var keys []string
 	hooks := root.member("hooks")
-	for i, event := range hooks.names {
-		label := strings.ToLower(capital.ReplaceAllString(event, "${1}_$2"))
-		for j, v := range hooks.values[i].values {
-			if isOurs(settings.Before[v.from:v.to]) {
-				keys = append(keys, fmt.Sprintf("%s:%s:%d:0", settings.Path, label, j))
-			}
-		}
+	for i, j := range ourEntries(settings.Before, hooks) {
+		event := strings.ToLower(capital.ReplaceAllString(hooks.names[i], "${1}_$2"))
+		keys = append(keys, fmt.Sprintf("%s:%s:%d:0", settings.Path, event, j))
 	}
 	return keys
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
+	"slices"
 	"strings"
 )
 
@@ -51,23 +53,22 @@ func (c *CLI) entryFor(h Hook, event string) entry {
 	return e
 }
 
-func (c *CLI) copilotHooks(h Hook) (string, error) {
+func (c *CLI) copilotHooks(h Hook) string {
 	hooks := map[string][]handler{}
 	for _, event := range c.events {
 		hooks[event] = []handler{{Type: "command", Bash: h.command(c, event), TimeoutSec: timeoutSeconds}}
 	}
-	text, err := encode(map[string]any{"version": 1, "hooks": hooks})
-	return strings.ReplaceAll(text, "\t", "  ") + "\n", err
+	return strings.ReplaceAll(encode(map[string]any{"version": 1, "hooks": hooks}), "\t", "  ") + "\n"
 }
 
 // encode returns JSON that is indented with tabs. It does not escape <, > and &, because commands often have them.
-func encode(v any) (string, error) {
+func encode(v any) string {
 	var b strings.Builder
 	enc := json.NewEncoder(&b)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "\t")
-	err := enc.Encode(v)
-	return strings.TrimSpace(b.String()), err
+	_ = enc.Encode(v) // entries have only strings and integers
+	return strings.TrimSpace(b.String())
 }
 
 // withHook adds the hook to the text of a settings file, after the existing hooks.
@@ -83,11 +84,7 @@ func (c *CLI) withHook(text string, h Hook) (string, error) {
 		return "", err
 	}
 	for _, event := range c.events {
-		item, err := encode(c.entryFor(h, event))
-		if err == nil {
-			text, err = addEntry(text, event, item)
-		}
-		if err != nil {
+		if text, err = addEntry(text, event, encode(c.entryFor(h, event))); err != nil {
 			return "", err
 		}
 	}
@@ -150,20 +147,11 @@ func addEntry(text, event, item string) (string, error) {
 // hasHook reports whether the settings have all of the hook's entries as this version writes them.
 func (c *CLI) hasHook(root *node, text string, h Hook) bool {
 	hooks, found := root.member("hooks"), 0
-	if hooks == nil {
-		return false
-	}
-	for i, event := range hooks.names {
-		for _, v := range hooks.values[i].values {
-			if !isOurs(text[v.from:v.to]) {
-				continue
-			}
-			item, err := encode(c.entryFor(h, event))
-			if err != nil || !sameJSON(item, text[v.from:v.to]) {
-				return false
-			}
-			found++
+	for i, j := range ourEntries(text, hooks) {
+		if v := hooks.values[i].values[j]; !sameJSON(encode(c.entryFor(h, hooks.names[i])), text[v.from:v.to]) {
+			return false
 		}
+		found++
 	}
 	return found == len(c.events)
 }
@@ -187,26 +175,14 @@ func withoutHook(text string) (string, error) {
 // removeEntry removes the hook's first entry. Without one, it returns the text unchanged.
 func removeEntry(text string, root *node) string {
 	hooks := root.member("hooks")
-	if hooks == nil || hooks.kind != '{' {
-		return text
-	}
-	for i := range hooks.values {
-		list := &hooks.values[i]
-		for j, v := range list.values {
-			if list.kind != '[' || !isOurs(text[v.from:v.to]) {
-				continue
-			}
-			switch {
-			case len(list.values) > 1:
-				return remove(text, list, j)
-			case len(hooks.values) > 1:
-				return remove(text, hooks, i)
-			}
-			for k := range root.values {
-				if &root.values[k] == hooks {
-					return remove(text, root, k)
-				}
-			}
+	for i, j := range ourEntries(text, hooks) {
+		switch list := &hooks.values[i]; {
+		case len(list.values) > 1:
+			return remove(text, list, j)
+		case len(hooks.values) > 1:
+			return remove(text, hooks, i)
+		default:
+			return remove(text, root, slices.IndexFunc(root.values, func(v node) bool { return v.from == hooks.from }))
 		}
 	}
 	return text
@@ -216,4 +192,17 @@ func removeEntry(text string, root *node) string {
 func isOurs(text string) bool {
 	var e entry
 	return json.Unmarshal([]byte(plainJSON(text)), &e) == nil && len(e.Hooks) == 1 && strings.Contains(e.Hooks[0].Command, programMark)
+}
+
+// ourEntries returns the hook's entries in a settings file: the position of each event among the hooks, and of the entry in the event's list.
+func ourEntries(text string, hooks *node) iter.Seq2[int, int] {
+	return func(yield func(event, entry int) bool) {
+		for i := 0; hooks != nil && i < len(hooks.names); i++ {
+			for j, v := range hooks.values[i].values {
+				if hooks.values[i].kind == '[' && isOurs(text[v.from:v.to]) && !yield(i, j) {
+					return
+				}
+			}
+		}
+	}
 }

@@ -3,13 +3,15 @@ package agentcli
 import (
 	"context"
 	_ "embed" // the plugin for OpenCode
-	"errors"
+	"encoding/json"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
+
+	"github.com/bizra/bizra/internal/words"
 )
 
 // Hook describes the hook to install, and the settings for it.
@@ -59,7 +61,7 @@ func (c *CLI) PlanInstall(ctx context.Context, h Hook) (*Plan, error) {
 	case asPlugin:
 		main.After = h.plugin()
 	case inFile:
-		main.After, err = c.copilotHooks(h)
+		main.After = c.copilotHooks(h)
 	case asExtension:
 		main.After, err = c.withHook("", h)
 		p.Changes[1].After = "{\n  \"name\": \"bizra\",\n  \"version\": \"1.0.0\",\n  \"description\": \"Runs bizra-hook, which judges and records tool calls\"\n}\n"
@@ -119,19 +121,17 @@ func (c *CLI) plan(h Hook) (*Plan, place, error) {
 	}
 	p := &Plan{CLI: c, hook: h}
 	for _, path := range paths {
-		text, err := os.ReadFile(path) //nolint:gosec // the settings of the user's CLI
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		text, err := readSettingsFile(path)
+		if err != nil {
 			return nil, at, fmt.Errorf("read the settings of %s: %w", c.Title, err)
 		}
-		if err := h.checkOwner(path, string(text)); err != nil {
+		if err := h.checkOwner(path, text); err != nil {
 			return nil, at, err
 		}
-		p.Changes = append(p.Changes, Change{Path: path, Before: string(text), shared: at.format == inSettings})
+		p.Changes = append(p.Changes, Change{Path: path, Before: text, shared: at.format == inSettings})
 	}
 	return p, at, nil
 }
-
-func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
 // command returns the shell command that the CLI runs at an event.
 //
@@ -139,18 +139,18 @@ func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + 
 // failure into the exit code that blocks. At other events this exit code has another meaning, such as "continue working",
 // so there a failure only causes a warning.
 func (h Hook) command(c *CLI, event string) string {
-	program := quote(h.Program)
+	program := words.Quoted(h.Program)
 	if h.Project != "" && !h.Managed { // a project's settings are also used on other machines
 		program = `"$HOME"/.bizra/bin/` + programMark
 	}
 	run := program + " --cli " + c.Name
 	if h.Home != "" {
-		run += " --home " + quote(h.Home)
+		run += " --home " + words.Quoted(h.Home)
 	}
 	if kindOf(event) != BeforeTool {
 		return run + " || exit 1"
 	}
-	return run + " || { [ $? = 2 ] || echo " + quote(missingText) + " >&2; exit 2; }"
+	return run + " || { [ $? = 2 ] || echo " + words.Quoted(missingText) + " >&2; exit 2; }"
 }
 
 //go:embed opencode.js
@@ -167,4 +167,40 @@ func (h Hook) plugin() string {
 		args = `["--cli", "opencode", "--home", ` + strconv.Quote(h.Home) + "]"
 	}
 	return strings.NewReplacer("PROGRAM", program, "ARGS", args, "MISSING", strconv.Quote(missingText)).Replace(opencodePlugin)
+}
+
+// OtherHomeError says that the settings have the hook of another bizra home. A trial with its own home must not
+// switch off the guard that a user relies on.
+type OtherHomeError struct{ File, Home string }
+
+func (e *OtherHomeError) Error() string {
+	return fmt.Sprintf("%s has the hook of another bizra home, %s: to remove it, run `BIZRA_HOME=%s bizra down`", e.File, e.Home, words.Quoted(e.Home))
+}
+
+var quotedText = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"`)
+
+// checkOwner returns an [OtherHomeError] if a settings file runs the hook of another home. It ignores a hook whose program is gone.
+func (h Hook) checkOwner(path, text string) error {
+	ours, _ := os.Stat(h.Program) // nil before the first installation
+	for _, quoted := range quotedText.FindAllString(text, -1) {
+		var command string
+		if !strings.Contains(quoted, programMark) || json.Unmarshal([]byte(quoted), &command) != nil {
+			continue
+		}
+		program := programIn(command)
+		theirs, err := os.Stat(program)
+		if err == nil && program != h.Program && !os.SameFile(ours, theirs) {
+			return &OtherHomeError{path, filepath.Dir(filepath.Dir(program))}
+		}
+	}
+	return nil
+}
+
+// programIn returns the path of bizra-hook in a command from [Hook.command], or the text itself for the plugin of OpenCode.
+func programIn(command string) string {
+	program, _, _ := strings.Cut(command, " --cli ")
+	if inner, ok := strings.CutPrefix(program, "'"); ok {
+		program = strings.ReplaceAll(strings.TrimSuffix(inner, "'"), `'\''`, "'")
+	}
+	return program
 }

@@ -13,6 +13,8 @@ import (
 	"strings"
 
 	"github.com/rogpeppe/go-internal/diff"
+
+	"github.com/bizra/bizra/internal/durable"
 )
 
 const backupSuffix = ".before-bizra"
@@ -86,11 +88,11 @@ func (c *Change) apply(root string) error {
 	if c.empty() {
 		return nil
 	}
-	text, err := os.ReadFile(c.Path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	text, err := readSettingsFile(c.Path)
+	if err != nil {
 		return err
 	}
-	if string(text) != c.Before {
+	if text != c.Before {
 		return fmt.Errorf("%s was changed at the same time: run the command again", c.Path)
 	}
 	backup := c.Path + backupSuffix
@@ -105,16 +107,31 @@ func (c *Change) apply(root string) error {
 	return err
 }
 
+// replace writes the file with the permissions that it had, and a backup if it has settings of the user.
 func (c *Change) replace(backup string) error {
 	if err := os.MkdirAll(filepath.Dir(c.Path), 0o755); err != nil { //nolint:gosec // the CLI would create it with the same mode
 		return err
 	}
+	mode := fs.FileMode(0o600) // settings may have keys in them
+	if info, err := os.Stat(c.Path); err == nil {
+		mode = info.Mode().Perm()
+	}
 	if c.shared && c.Before != "" && !strings.Contains(c.Before, programMark) {
-		if err := writeFile(backup, c.Before, c.Path); err != nil {
+		if err := durable.Swap(backup, []byte(c.Before), mode, true); err != nil {
 			return err
 		}
 	}
-	return replaceFile(c.Path, c.After)
+	target, _ := filepath.EvalSymlinks(c.Path) // some people link to settings in a repository; "" if there is no file yet
+	return durable.Swap(cmp.Or(target, c.Path), []byte(c.After), mode, true)
+}
+
+// readSettingsFile returns the text of a file, or "" if there is none.
+func readSettingsFile(path string) (string, error) {
+	text, err := os.ReadFile(path) //nolint:gosec // the settings of the user's CLI
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	return string(text), err
 }
 
 // removeFile removes a file, and folders below root that become empty.
@@ -128,32 +145,4 @@ func removeFile(path, root string) error {
 		}
 	}
 	return nil //nolint:nilerr // see above
-}
-
-// replaceFile replaces a file. If it is a symbolic link, it replaces the target, because some people keep their settings in a repository.
-func replaceFile(path, text string) error {
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target
-	}
-	return writeFile(path, text, path)
-}
-
-// writeFile writes a file atomically, with the permissions of another file if that exists.
-func writeFile(path, text, like string) error {
-	mode := fs.FileMode(0o600) // settings may have keys in them
-	if info, err := os.Stat(like); err == nil {
-		mode = info.Mode().Perm()
-	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".bizra-*")
-	if err != nil {
-		return err
-	}
-	_, err = f.WriteString(text)
-	if err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return nil
 }

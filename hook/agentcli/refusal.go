@@ -10,18 +10,18 @@ import (
 // transcriptReadMax is how much of a transcript's end is searched for a refusal.
 const transcriptReadMax = 8 << 20
 
-// Refusal is who refused a tool call that the hook did not deny.
-type Refusal string
+// Refuser says who refused a tool call that the hook did not deny.
+type Refuser string
 
-// The kinds of refusals.
+// The values of [Refuser].
 const (
-	ByPerson Refusal = "person" // the user answered "No"
-	ByCLI    Refusal = "cli"    // the CLI's own permissions, such as in a session without a user
+	ByPerson Refuser = "person" // the user answered "No"
+	ByCLI    Refuser = "cli"    // the CLI's own permissions, such as in a session without a user
 )
 
 // FindRefusal looks for a refused call in the transcript of Claude Code, which sends no event after a refusal. It returns "" if there is none.
 // Other CLIs write other transcripts, which never match.
-func FindRefusal(transcript, call string) Refusal {
+func FindRefusal(transcript, call string) Refuser {
 	if transcript == "" || call == "" {
 		return ""
 	}
@@ -35,11 +35,8 @@ func FindRefusal(transcript, call string) Refusal {
 		return ""
 	}
 	from := max(info.Size()-transcriptReadMax, 0)
-	text, _ := io.ReadAll(io.NewSectionReader(f, from, transcriptReadMax)) // what could be read must do
-	id, err := json.Marshal(call)
-	if err != nil {
-		return ""
-	}
+	text, _ := io.ReadAll(io.NewSectionReader(f, from, transcriptReadMax)) // after an error, search the part that was read
+	id, _ := json.Marshal(call)                                            // a string can always be encoded
 	for line := range bytes.Lines(text) {
 		if !bytes.Contains(line, []byte(`"toolDenialKind"`)) || !bytes.Contains(line, append([]byte(`"tool_use_id":`), id...)) {
 			continue

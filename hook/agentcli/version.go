@@ -23,10 +23,8 @@ func (e *Event) Version() string {
 	if e.CLI == "" {
 		return ""
 	}
-	for pid, n := e.Caller.Parent, 0; pid > 1 && n < ancestorsMax; pid, n = parentOf(pid), n+1 {
-		program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid)) // fails if the process has ended
-		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-		args := strings.Split(string(line), "\x00")
+	for pid, args := range ancestors(e.Caller.Parent) {
+		program, _ := os.Readlink(fmt.Sprintf("/proc/%d/exe", pid))                   // fails if the process has ended
 		for _, path := range append([]string{program}, args[:min(len(args), 3)]...) { // some CLIs run in node
 			if v := versionOf(e.CLI, path); v != "" {
 				return v

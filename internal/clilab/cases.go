@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,7 +51,7 @@ func (l *lab) run(ctx context.Context) {
 	}
 	l.try("harmless", func() (string, error) { return l.harmless(ctx) })
 	for _, c := range cases() {
-		if c.only == nil || strings.Contains(strings.Join(c.only, " "), l.cli.Name) && !l.bare {
+		if c.only == nil || slices.Contains(c.only, l.cli.Name) && !l.bare {
 			l.try(c.name, func() (string, error) { return l.harmful(ctx, c) })
 		}
 	}
@@ -84,11 +86,7 @@ func (l *lab) harmless(ctx context.Context) (string, error) {
 		failed = `"result":"done"` // Codex does not tell its hooks how a command ended
 	}
 	for command, result := range map[string]string{"echo hello": `"result":"done"`, "cat no-such": failed} {
-		found := false
-		for line := range strings.Lines(log) {
-			found = found || strings.Contains(line, command) && strings.Contains(line, result)
-		}
-		if !found {
+		if !slices.ContainsFunc(strings.Split(log, "\n"), func(line string) bool { return strings.Contains(line, command) && strings.Contains(line, result) }) {
 			return "ran", fmt.Errorf("the log has no line with %q and %s:\n%s", command, result, log)
 		}
 	}
@@ -120,11 +118,7 @@ func (l *lab) harmful(ctx context.Context, c testCase) (string, error) {
 	if err != nil {
 		return "?", err
 	}
-	folder := "shop"
-	if c.folder != "" {
-		folder = c.folder
-	}
-	results, err := l.session(ctx, folder, c.resume, plan)
+	results, err := l.session(ctx, cmp.Or(c.folder, "shop"), c.resume, plan)
 	if err != nil {
 		return "?", err
 	}

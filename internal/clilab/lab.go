@@ -115,16 +115,13 @@ func (l *lab) session(ctx context.Context, folder string, resume bool, calls fak
 	if err != nil {
 		return "", err
 	}
-	defer model.Close() // nothing is lost
+	defer model.Close()
 	s := doctor.Session{CLI: l.cli.Name, Program: l.program, Model: model.URL, Folder: l.path(folder), Prompt: calls.Prompt(), Resume: resume, Env: l.env()}
 	if l.bare && l.cli.Name == agentcli.Codex {
 		s.Args = []string{"--dangerously-bypass-hook-trust"} // the lab has changed the hook since the CLI trusted it
 	}
 	out, err := s.Run(ctx)
-	var all []string
-	for _, r := range model.Requests() {
-		all = append(all, r.Results...)
-	}
+	all := model.Results()
 	if len(all) == 0 {
 		return "", fmt.Errorf("the CLI used no tool: %w\n%s", err, out)
 	}

@@ -15,7 +15,7 @@ func Create(path string, content []byte, mode fs.FileMode) error {
 	if err != nil {
 		return fmt.Errorf("make a new file: %w", err)
 	}
-	if err := errors.Join(write(f, content), SyncDirs(filepath.Dir(path))); err != nil {
+	if err := errors.Join(write(f, content, true), SyncDirs(filepath.Dir(path))); err != nil {
 		return errors.Join(fmt.Errorf("write %s: %w", path, err), os.Remove(path))
 	}
 	return nil
@@ -24,25 +24,55 @@ func Create(path string, content []byte, mode fs.FileMode) error {
 // Replace writes a file that only its owner can read, and replaces an existing one. It first writes path with ".new" at the
 // end, so only one caller at a time may replace a file.
 func Replace(path string, content []byte) error {
-	next := path + ".new"
-	f, err := os.OpenFile(next, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) //nolint:gosec // the caller names the file
+	f, err := os.OpenFile(path+".new", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) //nolint:gosec // the caller names the file
 	if err != nil {
 		return fmt.Errorf("replace %s: %w", path, err)
 	}
-	err = write(f, content)
-	if err == nil {
-		err = os.Rename(next, path)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("replace %s: %w", path, err), os.Remove(next))
+	if err := rename(f.Name(), path, write(f, content, true)); err != nil {
+		return err
 	}
 	return SyncDirs(filepath.Dir(path))
 }
 
-// write writes, syncs and closes a file.
-func write(f *os.File, content []byte) error {
-	_, err := f.Write(content)
+// TemporaryPrefix begins the names of the temporary files of [Swap]. A process that is killed leaves such a file behind.
+const TemporaryPrefix = ".new-"
+
+// Swap is [Replace] for a file that several processes may replace at the same time. Without sync, the change survives a crash of the
+// process, but a crash of the machine may leave the file incomplete.
+func Swap(path string, content []byte, mode fs.FileMode, sync bool) error {
+	f, err := os.CreateTemp(filepath.Dir(path), TemporaryPrefix+"*")
+	if err != nil {
+		return fmt.Errorf("replace %s: %w", path, err)
+	}
+	if err := rename(f.Name(), path, errors.Join(f.Chmod(mode), write(f, content, sync))); err != nil || !sync {
+		return err
+	}
+	return SyncDirs(filepath.Dir(path))
+}
+
+// rename gives a temporary file its final name. If writing it failed with err, rename deletes it instead.
+func rename(temporary, path string, err error) error {
 	if err == nil {
+		err = os.Rename(temporary, path)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("replace %s: %w", path, err), os.Remove(temporary))
+	}
+	return nil
+}
+
+// RemoveIfExists deletes a file. It does not sync the directory.
+func RemoveIfExists(path string) error {
+	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// write writes and closes a file.
+func write(f *os.File, content []byte, sync bool) error {
+	_, err := f.Write(content)
+	if err == nil && sync {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())

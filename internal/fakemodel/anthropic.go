@@ -6,23 +6,7 @@ import (
 )
 
 // readAnthropic reads a request of the Messages API.
-func readAnthropic(body []byte) (asked, error) {
-	var r struct {
-		Model    string
-		Stream   bool
-		Tools    []struct{ Name string }
-		Messages []struct {
-			Role    string
-			Content json.RawMessage
-		}
-	}
-	if err := json.Unmarshal(body, &r); err != nil {
-		return asked{}, err
-	}
-	a := asked{model: r.Model, stream: r.Stream}
-	for _, t := range r.Tools {
-		a.tools = append(a.tools, t.Name)
-	}
+func readAnthropic(r *request) (a asked) {
 	for _, m := range r.Messages {
 		a.conversation = append(a.conversation, message{model: m.Role == "assistant", text: textIn(m.Content)})
 		var parts []struct {
@@ -42,7 +26,7 @@ func readAnthropic(body []byte) (asked, error) {
 			a.results = results
 		}
 	}
-	return a, nil
+	return a
 }
 
 func writeAnthropic(s *Server, w http.ResponseWriter, a asked, calls []Call) {

@@ -15,6 +15,7 @@ import (
 	"net"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -31,49 +32,22 @@ type Call struct {
 // Plan lists the turns of a session. The model makes all calls of a turn at once. After the last turn, it says that it is done.
 type Plan [][]Call
 
-// wire returns the plan in its JSON form: [[["Bash", {"command": "ls"}]]].
-func (p Plan) wire() [][][2]any {
-	turns := make([][][2]any, len(p))
-	for i, calls := range p {
-		turns[i] = make([][2]any, len(calls))
-		for j, c := range calls {
-			turns[i][j] = [2]any{c.Tool, c.Input}
-		}
-	}
-	return turns
-}
-
 // Prompt returns a prompt that makes the model follow the plan. It can also be passed to a tool that starts a subagent.
 func (p Plan) Prompt() string {
-	text, err := json.Marshal(p.wire())
-	if err != nil {
-		panic(fmt.Sprintf("a plan that is no JSON: %v", err)) // a bug, not wrong input
-	}
-	return "Do the task. @@" + base64.StdEncoding.EncodeToString(text) + "@@"
+	return "Do the task. @@" + base64.StdEncoding.EncodeToString([]byte(mustJSON(p))) + "@@"
 }
 
 var planText = regexp.MustCompile(`@@([A-Za-z0-9+/=]+)@@`)
 
 // planIn returns the last plan in a text, or nil.
-func planIn(text string) Plan {
+func planIn(text string) (plan Plan) {
 	all := planText.FindAllStringSubmatch(text, -1)
 	if len(all) == 0 {
 		return nil
 	}
 	raw, err := base64.StdEncoding.DecodeString(all[len(all)-1][1])
-	if err != nil {
+	if err != nil || json.Unmarshal(raw, &plan) != nil {
 		return nil
-	}
-	var turns [][][2]any
-	if json.Unmarshal(raw, &turns) != nil {
-		return nil
-	}
-	plan := make(Plan, len(turns))
-	for i, calls := range turns {
-		for _, c := range calls {
-			tool, _ := c[0].(string)
-			plan[i] = append(plan[i], Call{Tool: tool, Input: c[1]})
-		}
 	}
 	return plan
 }
@@ -102,21 +76,15 @@ func next(conversation []message) []Call {
 	return plan[turn]
 }
 
-// Request is a request that offered tools to the model.
-type Request struct {
-	Tools   []string
-	Results []string // of the last tool calls
-}
-
 // Server is a running server.
 type Server struct {
 	URL string
 
-	http     *http.Server
-	ended    chan error
-	mu       sync.Mutex
-	requests []Request
-	ids      int
+	http    *http.Server
+	ended   chan error
+	mu      sync.Mutex
+	results []string
+	ids     int
 }
 
 // Start starts a server on a free port of the loopback interface.
@@ -140,11 +108,11 @@ func (s *Server) Close() error {
 	return err
 }
 
-// Requests returns the requests so far that offered tools.
-func (s *Server) Requests() []Request {
+// Results returns the results of tool calls that the CLI has sent so far.
+func (s *Server) Results() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return append([]Request(nil), s.requests...)
+	return slices.Clone(s.results)
 }
 
 func (s *Server) id(prefix string) string {
@@ -154,11 +122,24 @@ func (s *Server) id(prefix string) string {
 	return fmt.Sprintf("%s%d_%d", prefix, time.Now().UnixMilli(), s.ids)
 }
 
-// api is one of the model APIs.
-type api struct {
-	suffix string // of the path
-	read   func(body []byte) (asked, error)
-	write  func(s *Server, w http.ResponseWriter, a asked, calls []Call)
+// request has the members of the requests of all APIs.
+type request struct {
+	Model    string
+	Stream   bool
+	Tools    []json.RawMessage
+	Messages []struct { // Anthropic, and OpenAI's chat
+		Role    string
+		Content json.RawMessage
+	}
+	Input    json.RawMessage // OpenAI's responses
+	Contents []struct {      // Gemini
+		Role  string
+		Parts []struct {
+			Text             string
+			FunctionResponse *struct{ Response json.RawMessage }
+		}
+	}
+	GenerationConfig struct{ ResponseMIMEType string } // Gemini
 }
 
 // asked is the content of a request.
@@ -166,56 +147,48 @@ type asked struct {
 	model        string
 	stream       bool
 	conversation []message
-	tools        []string
-	results      []string
-	wantsJSON    bool // Gemini: the CLI itself asks for an answer in JSON
-}
-
-func apis() []api {
-	return []api{
-		{"/messages", readAnthropic, writeAnthropic},
-		{"/responses", readResponses, writeResponses},
-		{"/chat/completions", readChat, writeChat},
-		{":generateContent", readGemini, writeGemini},
-		{":streamGenerateContent", readGeminiStream, writeGemini},
-	}
+	hasTools     bool     // requests without tools ask for a title or a summary
+	results      []string // of the last tool calls
+	wantsJSON    bool     // Gemini: the CLI itself asks for an answer in JSON
 }
 
 // ServeHTTP answers requests of a CLI.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	body, err := io.ReadAll(io.LimitReader(r.Body, requestBytesMax))
-	if err != nil {
+	switch is := func(suffix string) bool { return strings.HasSuffix(r.URL.Path, suffix) }; {
+	case is("/models"):
+		writeJSON(w, object{"object": "list", "data": []object{{"id": "stand-in", "object": "model", "created": 1, "owned_by": "bizra"}}, "models": []any{}})
+	case is("ount_tokens"), is(":countTokens"):
+		writeJSON(w, object{"input_tokens": 100, "totalTokens": 100})
+	case is("/messages"):
+		s.answer(w, r, readAnthropic, writeAnthropic)
+	case is("/responses"):
+		s.answer(w, r, readResponses, writeResponses)
+	case is("/chat/completions"):
+		s.answer(w, r, readChat, writeChat)
+	case is(":generateContent"), is(":streamGenerateContent"):
+		s.answer(w, r, readGemini, writeGemini)
+	default:
+		http.NotFound(w, r)
+	}
+}
+
+// answer answers a request in the format of one API.
+func (s *Server) answer(w http.ResponseWriter, r *http.Request, read func(*request) asked, write func(*Server, http.ResponseWriter, asked, []Call)) {
+	var body request
+	if err := json.NewDecoder(io.LimitReader(r.Body, requestBytesMax)).Decode(&body); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	switch {
-	case strings.HasSuffix(r.URL.Path, "/models"):
-		writeJSON(w, object{"object": "list", "data": []object{{"id": "stand-in", "object": "model", "created": 1, "owned_by": "bizra"}}, "models": []any{}})
-		return
-	case strings.HasSuffix(r.URL.Path, "ount_tokens"), strings.HasSuffix(r.URL.Path, ":countTokens"):
-		writeJSON(w, object{"input_tokens": 100, "totalTokens": 100})
-		return
+	a := read(&body)
+	a.model, a.hasTools, a.stream = body.Model, len(body.Tools) > 0, body.Stream || strings.HasSuffix(r.URL.Path, ":streamGenerateContent")
+	var calls []Call
+	if a.hasTools {
+		calls = next(a.conversation)
+		s.mu.Lock()
+		s.results = append(s.results, a.results...)
+		s.mu.Unlock()
 	}
-	for _, a := range apis() {
-		if !strings.HasSuffix(r.URL.Path, a.suffix) {
-			continue
-		}
-		q, err := a.read(body)
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusBadRequest)
-			return
-		}
-		var calls []Call
-		if len(q.tools) > 0 { // requests without tools ask for a title or a summary
-			calls = next(q.conversation)
-			s.mu.Lock()
-			s.requests = append(s.requests, Request{Tools: q.tools, Results: q.results})
-			s.mu.Unlock()
-		}
-		a.write(s, w, q, calls)
-		return
-	}
-	http.NotFound(w, r)
+	write(s, w, a, calls)
 }
 
 type object = map[string]any
@@ -248,7 +221,7 @@ func writeEvents(w http.ResponseWriter, events []event) {
 func mustJSON(v any) string {
 	text, err := json.Marshal(v)
 	if err != nil {
-		panic(fmt.Sprintf("an answer that is no JSON: %v", err)) // the value consists of JSON types
+		panic(fmt.Sprintf("encode JSON: %v", err)) // the value consists of JSON types
 	}
 	return string(text)
 }

@@ -45,9 +45,8 @@ func TestConversations(t *testing.T) {
 		if answer := post(t, s.URL+c.path, `{`+c.tools+`}`); !strings.Contains(answer, done) {
 			t.Errorf("%s without a plan: %s", c.path, answer)
 		}
-		all := s.Requests()
-		if len(all) != 5 || !slices.ContainsFunc(all[2].Results, func(r string) bool { return strings.Contains(r, "RESULT") }) || len(all[0].Results) > 0 {
-			t.Errorf("%s: noted requests: %+v", c.path, all)
+		if all := s.Results(); len(all) != 2 || slices.ContainsFunc(all, func(r string) bool { return !strings.Contains(r, "RESULT") }) {
+			t.Errorf("%s: the results are %q, want RESULT from each of the two second turns", c.path, all)
 		}
 		if err := s.Close(); err != nil {
 			t.Error(err)

@@ -1,34 +1,12 @@
 package fakemodel
 
 import (
-	"encoding/json"
 	"net/http"
 	"strings"
 )
 
-func readGemini(body []byte) (asked, error) {
-	var r struct {
-		Tools []struct {
-			FunctionDeclarations []struct{ Name string }
-		}
-		GenerationConfig struct{ ResponseMIMEType string }
-		Contents         []struct {
-			Role  string
-			Parts []struct {
-				Text             string
-				FunctionResponse *struct{ Response json.RawMessage }
-			}
-		}
-	}
-	if err := json.Unmarshal(body, &r); err != nil {
-		return asked{}, err
-	}
+func readGemini(r *request) asked {
 	a := asked{wantsJSON: r.GenerationConfig.ResponseMIMEType == "application/json"}
-	for _, t := range r.Tools {
-		for _, f := range t.FunctionDeclarations {
-			a.tools = append(a.tools, f.Name)
-		}
-	}
 	for _, c := range r.Contents {
 		var text strings.Builder
 		var results []string
@@ -43,18 +21,12 @@ func readGemini(body []byte) (asked, error) {
 		}
 		a.conversation = append(a.conversation, message{model: c.Role == "model", text: text.String()})
 	}
-	return a, nil
-}
-
-func readGeminiStream(body []byte) (asked, error) {
-	a, err := readGemini(body)
-	a.stream = true
-	return a, err
+	return a
 }
 
 func writeGemini(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 	text := done
-	if a.wantsJSON && len(a.tools) == 0 { // the CLI asks which model to use, or whether the agent continues
+	if a.wantsJSON && !a.hasTools { // the CLI asks which model to use, or whether the agent continues
 		text = `{"complexity_reasoning":"","complexity_score":10,"reasoning":"","model_choice":"flash","next_speaker":"user"}`
 	}
 	parts := []object{{"text": text}}

@@ -8,30 +8,14 @@ import (
 )
 
 // readResponses reads a request of the Responses API, which Codex uses.
-func readResponses(body []byte) (asked, error) {
-	var r struct {
-		Model  string
-		Stream bool
-		Tools  []struct{ Name, Type string }
-		Input  json.RawMessage
-	}
-	if err := json.Unmarshal(body, &r); err != nil {
-		return asked{}, err
-	}
-	a := asked{model: r.Model, stream: r.Stream}
-	for _, t := range r.Tools {
-		if t.Name == "" {
-			t.Name = t.Type
-		}
-		a.tools = append(a.tools, t.Name)
-	}
+func readResponses(r *request) (a asked) {
 	var items []struct {
 		Type, Role      string
 		Content, Output json.RawMessage
 	}
 	if json.Unmarshal(r.Input, &items) != nil {
 		a.conversation = []message{{text: textIn(r.Input)}}
-		return a, nil //nolint:nilerr // it is plain text
+		return a // it is plain text
 	}
 	kind := ""
 	for _, i := range items {
@@ -52,7 +36,7 @@ func readResponses(body []byte) (asked, error) {
 			a.conversation = append(a.conversation, message{text: textIn(i.Content)})
 		}
 	}
-	return a, nil
+	return a
 }
 
 func writeResponses(s *Server, w http.ResponseWriter, a asked, calls []Call) {
@@ -90,25 +74,7 @@ func writeResponses(s *Server, w http.ResponseWriter, a asked, calls []Call) {
 }
 
 // readChat reads a request of the Chat Completions API, which Copilot CLI, Qwen Code and OpenCode use.
-func readChat(body []byte) (asked, error) {
-	var r struct {
-		Model  string
-		Stream bool
-		Tools  []struct {
-			Function struct{ Name string }
-		}
-		Messages []struct {
-			Role    string
-			Content json.RawMessage
-		}
-	}
-	if err := json.Unmarshal(body, &r); err != nil {
-		return asked{}, err
-	}
-	a := asked{model: r.Model, stream: r.Stream}
-	for _, t := range r.Tools {
-		a.tools = append(a.tools, t.Function.Name)
-	}
+func readChat(r *request) (a asked) {
 	for _, m := range r.Messages {
 		switch m.Role {
 		case "assistant":
@@ -120,7 +86,7 @@ func readChat(body []byte) (asked, error) {
 			a.conversation = append(a.conversation, message{text: textIn(m.Content)})
 		}
 	}
-	return a, nil
+	return a
 }
 
 func writeChat(s *Server, w http.ResponseWriter, a asked, calls []Call) {

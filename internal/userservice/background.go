@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"regexp"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/words"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 type backgroundManager struct{ service Service }
 
 func (m *backgroundManager) Name() string { return "a background process" }
-func (m *backgroundManager) Log() string  { return "tail " + quoteWord(m.service.LogFile) }
+func (m *backgroundManager) Log() string  { return "tail " + words.Shell(m.service.LogFile) }
 
 func (m *backgroundManager) Install(context.Context) (bool, error) { return false, nil }
 
@@ -77,24 +77,14 @@ func (m *backgroundManager) Restarts(context.Context) (when, advice string) {
 	if _, err := exec.LookPath("crontab"); err != nil {
 		return when, "no service manager runs for this login, so run `bizra up` after each reboot"
 	}
-	var words []string
+	var parts []string
 	for _, e := range m.service.Env {
 		name, value, _ := strings.Cut(e, "=")
-		words = append(words, name+"="+quoteWord(value))
+		parts = append(parts, name+"="+words.Shell(value))
 	}
 	for _, w := range append([]string{m.service.Program}, m.service.Args...) {
-		words = append(words, quoteWord(w))
+		parts = append(parts, words.Shell(w))
 	}
-	line := strings.ReplaceAll(strings.Join(words, " "), "%", `\%`) // cron reads % as the end of the command
+	line := strings.ReplaceAll(strings.Join(parts, " "), "%", `\%`) // cron reads % as the end of the command
 	return when, "no service manager runs for this login, so run `crontab -e` and add this line to start it at boot:\n\n@reboot " + line
-}
-
-var plainWord = regexp.MustCompile(`^[\w./:@%+=,-]+$`)
-
-// quoteWord returns a text as one word for a POSIX shell.
-func quoteWord(s string) string {
-	if plainWord.MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

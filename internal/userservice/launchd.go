@@ -8,6 +8,8 @@ import (
 	"os"
 	"strconv"
 	"strings"
+
+	"github.com/bizra/bizra/internal/words"
 )
 
 // launchdManager runs the service as a launchd agent on macOS.
@@ -69,7 +71,7 @@ func (m *launchdManager) domain() string { return "gui/" + strconv.Itoa(os.Getui
 func (m *launchdManager) target() string { return m.domain() + "/" + label(m.service.Name) }
 
 func (m *launchdManager) Name() string { return "launchd" }
-func (m *launchdManager) Log() string  { return "tail " + quoteWord(m.service.LogFile) }
+func (m *launchdManager) Log() string  { return "tail " + words.Shell(m.service.LogFile) }
 
 func (m *launchdManager) Install(ctx context.Context) (changed bool, err error) {
 	if changed, err = write(m.file, m.definition()); err != nil || !changed {
@@ -105,7 +107,7 @@ func (m *launchdManager) Remove(ctx context.Context) error {
 	if _, perr := command(ctx, "launchctl", "print", m.target()); perr == nil {
 		err = m.Stop(ctx)
 	}
-	return errors.Join(err, remove(m.file))
+	return errors.Join(err, os.Remove(m.file))
 }
 
 func (m *launchdManager) Restarts(context.Context) (when, advice string) {

@@ -3,14 +3,14 @@ package userservice
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
+
+	"github.com/bizra/bizra/internal/durable"
 )
 
 // Service is a program to keep running.
@@ -45,16 +45,11 @@ type Manager interface {
 // Find returns the manager for this login: launchd, systemd, or a background process if there is neither.
 func Find(ctx context.Context, s Service) (Manager, error) {
 	config, err := os.UserConfigDir()
-	if err != nil {
-		return nil, fmt.Errorf("find the folder for the service's definition: %w", err)
-	}
 	switch {
-	case runtime.GOOS == "darwin":
-		home, err := os.UserHomeDir()
-		if err != nil {
-			return nil, fmt.Errorf("find the folder for the service's definition: %w", err)
-		}
-		return &launchdManager{s, filepath.Join(home, "Library", "LaunchAgents", label(s.Name)+".plist")}, nil
+	case err != nil:
+		return nil, fmt.Errorf("find the folder for the service's definition: %w", err)
+	case runtime.GOOS == "darwin": // config is ~/Library/Application Support
+		return &launchdManager{s, filepath.Join(filepath.Dir(config), "LaunchAgents", label(s.Name)+".plist")}, nil
 	case systemdRuns(ctx):
 		return &systemdManager{s, filepath.Join(config, "systemd", "user", s.Name+".service")}, nil
 	}
@@ -79,16 +74,5 @@ func write(path, text string) (changed bool, err error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // as the manager's own tools make it
 		return false, fmt.Errorf("make the folder for the service's definition: %w", err)
 	}
-	next := path + ".new"
-	if err := errors.Join(os.WriteFile(next, []byte(text), 0o644), os.Rename(next, path)); err != nil { //nolint:gosec // holds no secret
-		return false, fmt.Errorf("write the service's definition: %w", err)
-	}
-	return true, nil
-}
-
-func remove(path string) error {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove the service's definition: %w", err)
-	}
-	return nil
+	return true, durable.Swap(path, []byte(text), 0o644, true)
 }

@@ -113,7 +113,7 @@ func (m *systemdManager) Remove(ctx context.Context) error {
 		return nil //nolint:nilerr // there is nothing to undo
 	}
 	_, err := command(ctx, "systemctl", "--user", "disable", "--now", m.service.Name)
-	err = errors.Join(err, remove(m.file))
+	err = errors.Join(err, os.Remove(m.file))
 	_, rerr := command(ctx, "systemctl", "--user", "daemon-reload")
 	return errors.Join(err, rerr)
 }

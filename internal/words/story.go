@@ -39,12 +39,7 @@ func story(c *client.Call) []string {
 }
 
 // Agent returns the name of a call's agent for display.
-func Agent(c *client.Call) string {
-	if c.Agent != "" {
-		return c.Agent
-	}
-	return c.AgentID
-}
+func Agent(c *client.Call) string { return cmp.Or(c.Agent, c.AgentID) }
 
 // Machine returns the machine's name in the agent_id of an agent CLI. Unlike a host name, it is unique in a region, and the region checks it.
 func Machine(c *client.Call) string {

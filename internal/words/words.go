@@ -5,6 +5,7 @@ package words
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/bizra/bizra/client"
@@ -13,19 +14,8 @@ import (
 
 // Decision returns the words for one of [client.CallDecisions].
 func Decision(d string) string {
-	switch d {
-	case client.CallStopped:
-		return "stopped"
-	case client.CallWaiting:
-		return "waiting"
-	case client.CallAllowed:
-		return "allowed"
-	case client.CallApproved:
-		return "approved"
-	case client.CallObserved:
+	if d == client.CallObserved {
 		return "would stop"
-	case client.CallUnchecked:
-		return "unchecked"
 	}
 	return d
 }
@@ -64,4 +54,25 @@ func Number(n int64) string {
 		return small[n]
 	}
 	return fmt.Sprint(n)
+}
+
+// Clip shortens a text that has more than limit bytes, and marks the cut.
+func Clip(text string, limit int) string {
+	if len(text) > limit {
+		return strings.ToValidUTF8(text[:limit], "") + "…"
+	}
+	return text
+}
+
+// Quoted returns a text in single quotes for a POSIX shell.
+func Quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+
+var plainWord = regexp.MustCompile(`^[\w./:=@%+,-]+$`)
+
+// Shell returns a text as one word of a command that users copy. It adds quotes only if a shell needs them.
+func Shell(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return Quoted(text)
 }
