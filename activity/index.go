@@ -249,7 +249,4 @@ var ErrNotFound = fmt.Errorf("no such call: %w", client.ErrNotFound)
 // Number returns the smallest [client.Call.Number] for a call at this time.
 func Number(at time.Time) int64 { return at.UnixMilli() * numbersPerMilli }
 
-// TimeOf returns the time of a call from its number, in whole milliseconds.
-func TimeOf(number int64) time.Time { return time.UnixMilli(number / numbersPerMilli) }
-
 const numbersPerMilli = 2048 // numbers stay below 2^53, the limit of JavaScript, until the year 2109

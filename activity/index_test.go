@@ -129,11 +129,7 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	fill(t, x, 0, 20)
 	err := x.Write(t.Context(), func(w *activity.Writer) error {
-		n, found, err := w.FindProof(13, digest(13))
-		if err != nil || !found {
-			return fmt.Errorf("proof 13: found %v, %w", found, err)
-		}
-		return w.Change(n, func(r *activity.Row) { r.Decision = client.CallWaiting })
+		return w.Change(w.FindProof(13, digest(13)), func(r *activity.Row) { r.Decision = client.CallWaiting })
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -40,14 +40,13 @@ type Ledger interface {
 // After a restart, it continues at once.
 func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 	if err := x.Write(ctx, func(w *Writer) error {
-		place, err := w.Place(placeLedger)
-		if place != "" {
+		if place := w.Place(placeLedger); place != "" {
 			var next int64
 			_, _ = fmt.Sscan(place, &next) // an unreadable place is handled later
 			x.entries.Store(next)
 			x.want()
 		}
-		return err
+		return nil
 	}); err != nil && ctx.Err() == nil {
 		failed(err)
 	}
@@ -82,9 +81,8 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 func (x *Index) Want(ctx context.Context) error {
 	x.want()
 	return x.Write(ctx, func(w *Writer) error {
-		place, err := w.Place(placeLedger)
-		if err != nil || place != "" {
-			return err
+		if w.Place(placeLedger) != "" {
+			return nil
 		}
 		return w.SetPlace(placeLedger, "0 -")
 	})
@@ -167,9 +165,9 @@ func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, m
 
 // next returns the first entry that the index does not have. If the index belongs to another ledger, next clears it.
 func (w *Writer) next(v *fsm.View, size int64) (next int64, err error) {
-	place, err := w.Place(placeLedger)
-	if err != nil || place == "" {
-		return 0, err
+	place := w.Place(placeLedger)
+	if place == "" {
+		return 0, nil
 	}
 	var was string
 	if _, err := fmt.Sscanf(place, "%d %s", &next, &was); err == nil && next == 0 {
@@ -196,31 +194,21 @@ func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
 		return nil
 	}
 	data := e.Envelope.Payload.Data
-	switch e.Envelope.Payload.Action {
-	case "session.transition":
-	case "approval.grant":
-		if e.Outcome.Code != pci.Success {
-			return nil
-		}
+	to, _ := session.ParseState(text(data, "to")) // the state machine has checked this
+	_, judged := data.Get("effects")
+	switch action := e.Envelope.Payload.Action; {
+	case action == "session.transition" && (to == session.Computing || judged):
+		return w.call(v, e, to)
+	case e.Outcome.Code != pci.Success:
+	case action == "session.transition" && (to == session.Validated || to == session.Failed):
+		return w.result(e, to)
+	case action == fsm.ActionFederationAdopt:
+		return w.newRules(e, e.Envelope.Sender.AgentID, number(data, "version"))
+	case action == "approval.grant":
 		return w.Grant(text(data, "agent_id"), text(data, "call"), func(r *Row) {
 			r.Decision, r.Approver = client.CallApproved, e.Envelope.Sender.AgentID
 			r.ApprovedBy = cmp.Or(ownerOf(v, r.Approver), r.ApprovedBy)
 		})
-	case fsm.ActionFederationAdopt:
-		if e.Outcome.Code != pci.Success {
-			return nil
-		}
-		return w.newRules(e, e.Envelope.Sender.AgentID, number(data, "version"))
-	default:
-		return nil
-	}
-	to, _ := session.ParseState(text(data, "to")) // the state machine has checked this
-	_, judged := data.Get("effects")
-	switch {
-	case to == session.Computing || judged:
-		return w.call(v, e, to)
-	case to == session.Validated || to == session.Failed:
-		return w.result(e, to)
 	}
 	return nil
 }
@@ -252,9 +240,6 @@ func text(v pci.Value, names ...string) string {
 	for _, name := range names {
 		v, _ = v.Get(name)
 	}
-	if v.Kind() != pci.StringKind {
-		return ""
-	}
 	return v.String()
 }
 
@@ -266,12 +251,7 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 	r := &Row{Call: client.Call{Entry: &e.Index, Digest: hex.EncodeToString(digest[:]), At: timeText(e.TimeMillis), AgentID: e.Envelope.Sender.AgentID, Agent: text(meta, "cli"),
 		Subagent: text(meta, "subagent_type"), Person: text(meta, "person"), Host: text(meta, "host"), Session: receipt.Session, Tool: text(data, "input", "tool"),
 		Command: text(data, "input", "command"), Effects: effect.Read(pci.ReadObject(data)), Result: text(meta, "result")}}
-	if r.Tool == "" {
-		r.Tool = text(data, "operation")
-	}
-	if r.Session == "" {
-		r.Session = text(data, "session")
-	}
+	r.Tool, r.Session = cmp.Or(r.Tool, text(data, "operation")), cmp.Or(r.Session, text(data, "session"))
 	r.Person = cmp.Or(ownerOf(v, r.AgentID), r.Person) // the name in the proof is only the agent's claim
 	r.TookMillis = number(meta, "took_ms")
 	r.decide(&receipt, data, to)
@@ -286,11 +266,7 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 			r.Used = text(data, "approval")
 		}
 	}
-	mine, found, err := w.FindProof(e.Index, r.Digest)
-	if err != nil {
-		return err
-	}
-	if found { // the log of this machine was read first
+	if mine := w.FindProof(e.Index, r.Digest); mine != nil { // the log of this machine was read first
 		return w.Change(mine, func(m *Row) { m.addProof(r) })
 	}
 	return w.Add(time.UnixMilli(e.TimeMillis), r)
@@ -303,8 +279,8 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 	ruling := receipt.Ruling
 	if ruling != nil {
 		r.Rule, r.Main = ruling.Rule, &ruling.Effect
-	} else {
-		r.Main = Worst(r.Effects)
+	} else if len(r.Effects) > 0 {
+		r.Main = new(slices.MinFunc(r.Effects, effect.BySeverity))
 	}
 	verdict := text(meta, "verdict")
 	switch {
@@ -338,15 +314,8 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 
 // result adds the result to a call.
 func (w *Writer) result(e *fsm.Entry, to session.State) error {
-	if e.Outcome.Code != pci.Success {
-		return nil
-	}
-	call, found, err := w.find(`WHERE head = ?`, short(e.Envelope.Payload.StateHash))
-	if err != nil || !found {
-		return err
-	}
 	data := e.Envelope.Payload.Data
-	return w.Change(call, func(r *Row) {
+	return w.Change(w.find(`WHERE head = ?`, short(e.Envelope.Payload.StateHash)), func(r *Row) {
 		r.Head, r.Result = "", "done"
 		if to == session.Failed {
 			r.Result = "failed"
@@ -359,20 +328,8 @@ func (w *Writer) result(e *fsm.Entry, to session.State) error {
 
 func number(v pci.Value, name string) int64 {
 	member, _ := v.Get(name)
-	if member.Kind() != pci.NumberKind {
-		return 0
-	}
 	n, _ := member.Int64()
 	return n
-}
-
-// Worst returns the most severe effect, or nil if there is none.
-func Worst(effects []effect.Effect) *effect.Effect {
-	if len(effects) == 0 {
-		return nil
-	}
-	e := slices.MinFunc(effects, effect.BySeverity)
-	return &e
 }
 
 func timeText(millis int64) string {
@@ -382,14 +339,8 @@ func timeText(millis int64) string {
 // addProof adds the information from the ledger to a call from this machine's log.
 func (r *Row) addProof(of *Row) {
 	r.Entry, r.Digest, r.Head = of.Entry, of.Digest, of.Head
-	for _, text := range []struct {
-		to *string
-		is string
-	}{{&r.AgentID, of.AgentID}, {&r.Session, of.Session}, {&r.Result, of.Result}, {&r.Awaits, of.Awaits}} {
-		if text.is != "" {
-			*text.to = text.is
-		}
-	}
+	r.AgentID, r.Session = cmp.Or(of.AgentID, r.AgentID), cmp.Or(of.Session, r.Session)
+	r.Result, r.Awaits = cmp.Or(of.Result, r.Result), cmp.Or(of.Awaits, r.Awaits)
 	if r.Approver == client.ApprovalSigned || r.Approver == "" {
 		r.Approver = of.Approver
 	}

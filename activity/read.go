@@ -130,22 +130,26 @@ func selection(q *client.ActivityQuery) (clause string, args []any) {
 func (x *Index) List(ctx context.Context, q client.ActivityQuery) (*client.Activity, error) {
 	limit := cmp.Or(q.Limit, client.PageItemsDefault)
 	clause, args := selection(&q)
-	a := &client.Activity{Calls: []client.Call{}}
-	err := x.each(ctx, "SELECT c.call "+clause+" LIMIT ?", append(args, limit+1), func(scan func(...any) error) error {
-		r, err := rowOf(scan)
-		if err == nil {
-			a.Calls = append(a.Calls, r.Call)
-		}
-		return err
-	})
+	calls, err := search(ctx, x, "SELECT c.call "+clause+" LIMIT ?", append(args, limit+1), callColumn)
 	if err != nil {
 		return nil, err
 	}
+	a := &client.Activity{Calls: append([]client.Call{}, calls...)}
 	if len(a.Calls) > limit {
 		a.Calls = a.Calls[:limit]
 		a.Next = a.Calls[limit-1].Number
 	}
 	return a, nil
+}
+
+func callColumn(c *client.Call) []any { return []any{fromJSON{c}} }
+
+// fromJSON is a [sql.Scanner] for a column with JSON.
+type fromJSON struct{ into any }
+
+func (j fromJSON) Scan(column any) error {
+	text, _ := column.(string) // anything else is not valid JSON
+	return json.Unmarshal([]byte(text), j.into)
 }
 
 // Get returns a call by its [client.Call.ID]. The error matches [ErrNotFound] if there is none.
@@ -154,50 +158,24 @@ func (x *Index) Get(ctx context.Context, id string) (*client.Call, error) {
 	if entry, err := strconv.ParseInt(id, 10, 64); err == nil {
 		where, arg = "entry = ?", entry
 	}
-	var r *Row
-	err := x.each(ctx, "SELECT call FROM calls WHERE "+where+" ORDER BY number DESC LIMIT 1", []any{arg}, func(scan func(...any) error) (err error) {
-		r, err = rowOf(scan)
-		return err
-	})
-	if err != nil {
-		return nil, err
+	calls, err := search(ctx, x, "SELECT call FROM calls WHERE "+where+" ORDER BY number DESC LIMIT 1", []any{arg}, callColumn)
+	if len(calls) == 0 {
+		return nil, cmp.Or(err, fmt.Errorf("call %.40q: %w", id, ErrNotFound))
 	}
-	if r == nil {
-		return nil, fmt.Errorf("call %.40q: %w", id, ErrNotFound)
-	}
-	return &r.Call, nil
-}
-
-func (w *Writer) row(number int64) (*Row, error) {
-	return rowOf(func(into ...any) error {
-		return w.one("SELECT call FROM calls WHERE number = ?", []any{number}, into...)
-	})
-}
-
-func rowOf(scan func(...any) error) (*Row, error) {
-	var r Row
-	var text []byte
-	if err := scan(&text); err != nil {
-		return nil, err
-	}
-	return &r, json.Unmarshal(text, &r)
+	return &calls[0], nil
 }
 
 const countedMax = 100_000 // calls, for a list of agents
 
 // Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the newest 100,000 calls.
-func (x *Index) Agents(ctx context.Context, q client.ActivityQuery) (agents []client.AgentCalls, err error) {
+func (x *Index) Agents(ctx context.Context, q client.ActivityQuery) ([]client.AgentCalls, error) {
 	clause, args := selection(&q)
-	err = x.each(ctx, `SELECT a.agent, n, stopped, waiting, coalesce(call ->> 'person', ''), call ->> 'at' FROM (
+	return search(ctx, x, `SELECT a.agent, n, stopped, waiting, coalesce(call ->> 'person', ''), call ->> 'at' FROM (
 			SELECT agent, count(*) AS n, sum(decision = 'stopped') AS stopped, sum(decision = 'waiting') AS waiting, max(number) AS newest
 			FROM (SELECT c.agent, c.decision, c.number `+clause+` LIMIT ?) GROUP BY agent
-		) a JOIN calls ON number = newest ORDER BY n DESC, 1`, append(args, countedMax), func(scan func(...any) error) error {
-		var a client.AgentCalls
-		err := scan(&a.AgentID, &a.Calls, &a.Stopped, &a.Waiting, &a.Person, &a.Last)
-		agents = append(agents, a)
-		return err
+		) a JOIN calls ON number = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *client.AgentCalls) []any {
+		return []any{&a.AgentID, &a.Calls, &a.Stopped, &a.Waiting, &a.Person, &a.Last}
 	})
-	return agents, err
 }
 
 // CountsMax is the largest number of counts in one result.
@@ -207,67 +185,53 @@ const CountsMax = 20_000
 var ErrTooMany = errors.New("there are too many counts: choose a longer step or a shorter time")
 
 // Counts counts the calls between two times for each time step, agent, decision, rule and label. The step must be a multiple of [StepMin].
-func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Duration) (counts []client.CallCount, err error) {
-	first, slots, err := slotsOf(since, step)
-	if err != nil {
-		return nil, err
-	}
-	err = x.each(ctx, `SELECT (slot - ?1) / ?3 AS step, agent, decision, rule, label, sum(n) AS calls FROM counts
-		WHERE slot >= ?1 AND slot < ?2 GROUP BY 1, 2, 3, 4, 5 HAVING calls > 0 ORDER BY 1, 2 LIMIT ?4`, []any{first, slotOf(until) + 1, slots, CountsMax + 1},
-		func(scan func(...any) error) error {
-			if len(counts) == CountsMax {
-				return ErrTooMany
-			}
-			var n int64
-			var c client.CallCount
-			err := scan(&n, &c.AgentID, &c.Decision, &c.Rule, &c.Label, &c.Calls)
-			c.At = slotText(first + n*slots)
-			counts = append(counts, c)
-			return err
+func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]client.CallCount, error) {
+	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, label, sum(n) AS calls FROM counts
+		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5 HAVING calls > 0 ORDER BY 1, 2 LIMIT ?4`,
+		func(c *client.CallCount) []any {
+			return []any{&c.At, &c.AgentID, &c.Decision, &c.Rule, &c.Label, &c.Calls}
 		})
-	return counts, err
 }
 
-// slotsOf returns the first slot of a time, and the number of slots in a step.
-func slotsOf(since time.Time, step time.Duration) (first, slots int64, err error) {
-	if slots = int64(step / StepMin); slots < 1 || step%StepMin != 0 {
-		return 0, 0, fmt.Errorf("count in steps of %v: it must be a multiple of %v", step, StepMin)
+// stepTime is SQL for the time at which the step of a slot begins. A slot has 300 seconds.
+const stepTime = `strftime('%Y-%m-%dT%H:%M:%fZ', 300 * (slot - (slot - ?1) % ?3), 'unixepoch')`
+
+// searchSteps runs a query whose arguments are the first slot, the slot after the last, the number of slots in a step, and a limit.
+func searchSteps[T any](ctx context.Context, x *Index, since, until time.Time, step time.Duration, query string, columns func(*T) []any) ([]T, error) {
+	if step < StepMin || step%StepMin != 0 {
+		return nil, fmt.Errorf("count in steps of %v: it must be a multiple of %v", step, StepMin)
 	}
-	return slotOf(since), slots, nil
+	list, err := search(ctx, x, query, []any{slotOf(since), slotOf(until) + 1, int64(step / StepMin), CountsMax + 1}, columns)
+	if len(list) > CountsMax {
+		return nil, ErrTooMany
+	}
+	return list, err
 }
-
-func slotText(slot int64) string { return timeText(slot * StepMin.Milliseconds()) }
 
 // ErrSlow indicates a search that takes too long.
 var ErrSlow = errors.New("this search takes too long: choose a shorter time or whole words")
 
-// each runs a query and calls row for each row.
-func (x *Index) each(ctx context.Context, query string, args []any, row func(scan func(...any) error) error) error {
+// search runs a query and returns a value for each row. columns returns the fields of a value for the columns of the row.
+func search[T any](ctx context.Context, x *Index, query string, args []any, columns func(*T) []any) (list []T, err error) {
 	if err := x.renew(ctx); err != nil {
-		return err
+		return nil, err
 	}
 	within, cancel := context.WithTimeout(ctx, searchWithin)
 	defer cancel()
-	err := x.rows(within, query, args, row)
+	rows, err := x.db.QueryContext(within, query, args...)
+	if err == nil {
+		for err == nil && rows.Next() {
+			var v T
+			err = rows.Scan(columns(&v)...)
+			list = append(list, v)
+		}
+		err = cmp.Or(err, rows.Err(), rows.Close())
+	}
 	if err != nil && ctx.Err() == nil && within.Err() != nil {
 		err = ErrSlow
 	}
 	if err != nil {
-		return fmt.Errorf("search the calls: %w", x.explained(err))
+		return nil, fmt.Errorf("search the calls: %w", x.explained(err))
 	}
-	return nil
-}
-
-func (x *Index) rows(ctx context.Context, query string, args []any, row func(scan func(...any) error) error) error {
-	rows, err := x.db.QueryContext(ctx, query, args...)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = rows.Close() }() // rows.Err returns the same error
-	for rows.Next() {
-		if err := row(rows.Scan); err != nil {
-			return err
-		}
-	}
-	return rows.Err()
+	return list, nil
 }

@@ -28,39 +28,20 @@ func (w *Writer) score(r *fsm.Receipt) {
 	w.scores[slotOf(time.UnixMilli(r.TimeMillis))] = s
 }
 
-func (w *Writer) flushScores() error {
+func (w *Writer) flushScores() {
 	for slot, s := range w.scores {
-		args := []any{slot, s.steps}
-		for _, v := range s.sums {
-			args = append(args, v)
-		}
-		if err := w.exec(`INSERT INTO scores VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET steps = steps + excluded.steps, composite = composite + excluded.composite,
+		w.exec(`INSERT INTO scores VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET steps = steps + excluded.steps, composite = composite + excluded.composite,
 			fidelity = fidelity + excluded.fidelity, accountability = accountability + excluded.accountability, transparency = transparency + excluded.transparency,
-			ethics = ethics + excluded.ethics, belief = belief + excluded.belief, snr = snr + excluded.snr`, args...); err != nil {
-			return err
-		}
+			ethics = ethics + excluded.ethics, belief = belief + excluded.belief, snr = snr + excluded.snr`, slot, s.steps, s.sums[0], s.sums[1], s.sums[2], s.sums[3], s.sums[4], s.sums[5], s.sums[6])
 	}
-	return nil
 }
 
 // Scores returns average scores between two times, with the same steps as [Index.Counts].
-func (x *Index) Scores(ctx context.Context, since, until time.Time, step time.Duration) (scores []client.AverageScores, err error) {
-	first, slots, err := slotsOf(since, step)
-	if err != nil {
-		return nil, err
-	}
-	err = x.each(ctx, `SELECT (slot - ?1) / ?3 AS step, sum(steps), sum(composite) / sum(steps), sum(fidelity) / sum(steps), sum(accountability) / sum(steps),
-		sum(transparency) / sum(steps), sum(ethics) / sum(steps), sum(belief) / sum(steps), sum(snr) / sum(steps) FROM scores
-		WHERE slot >= ?1 AND slot < ?2 GROUP BY 1 ORDER BY 1 LIMIT ?4`, []any{first, slotOf(until) + 1, slots, CountsMax + 1}, func(scan func(...any) error) error {
-		if len(scores) == CountsMax {
-			return ErrTooMany
-		}
-		var n int64
-		var s client.AverageScores
-		err := scan(&n, &s.Steps, &s.Composite, &s.Fidelity, &s.Accountability, &s.Transparency, &s.Ethics, &s.Belief, &s.SNR)
-		s.At = slotText(first + n*slots)
-		scores = append(scores, s)
-		return err
-	})
-	return scores, err
+func (x *Index) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]client.AverageScores, error) {
+	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, sum(steps), sum(composite) / sum(steps), sum(fidelity) / sum(steps),
+		sum(accountability) / sum(steps), sum(transparency) / sum(steps), sum(ethics) / sum(steps), sum(belief) / sum(steps), sum(snr) / sum(steps)
+		FROM scores WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3 ORDER BY 1 LIMIT ?4`,
+		func(s *client.AverageScores) []any {
+			return []any{&s.At, &s.Steps, &s.Composite, &s.Fidelity, &s.Accountability, &s.Transparency, &s.Ethics, &s.Belief, &s.SNR}
+		})
 }

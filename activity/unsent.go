@@ -53,45 +53,37 @@ func (x *Index) listUnsent(ctx context.Context) error {
 	return err
 }
 
-// OldestUnsent returns the oldest calls to send. It leaves out calls that have changed within the last moments,
+// OldestUnsent returns the oldest calls to send. It leaves out calls that have changed within the duration quiet,
 // because they may soon change again.
-func (x *Index) OldestUnsent(ctx context.Context, moments time.Duration, limit int) ([]Unsent, error) {
-	return x.listed(ctx, "ASC", moments, limit)
+func (x *Index) OldestUnsent(ctx context.Context, quiet time.Duration, limit int) ([]Unsent, error) {
+	return x.listed(ctx, "ASC", quiet, limit)
 }
 
 // NewestUnsent does the same as [Index.OldestUnsent] for the newest calls.
-func (x *Index) NewestUnsent(ctx context.Context, moments time.Duration, limit int) ([]Unsent, error) {
-	return x.listed(ctx, "DESC", moments, limit)
+func (x *Index) NewestUnsent(ctx context.Context, quiet time.Duration, limit int) ([]Unsent, error) {
+	return x.listed(ctx, "DESC", quiet, limit)
 }
 
-func (x *Index) listed(ctx context.Context, order string, moments time.Duration, limit int) (calls []Unsent, err error) {
-	err = x.each(ctx, `SELECT u.changes, c.call FROM unsent u JOIN calls c USING (number) WHERE u.at <= ? ORDER BY u.number `+order+` LIMIT ?`,
-		[]any{time.Now().Add(-moments).UnixMilli(), limit}, func(scan func(...any) error) error {
-			var u Unsent
-			r, err := rowOf(func(into ...any) error { return scan(append([]any{&u.changes}, into...)...) })
-			if err == nil {
-				u.Call = r.Call
-				calls = append(calls, u)
-			}
-			return err
-		})
-	return calls, err
+func (x *Index) listed(ctx context.Context, order string, quiet time.Duration, limit int) ([]Unsent, error) {
+	return search(ctx, x, `SELECT u.changes, c.call FROM unsent u JOIN calls c USING (number) WHERE u.at <= ? ORDER BY u.number `+order+` LIMIT ?`,
+		[]any{time.Now().Add(-quiet).UnixMilli(), limit}, func(u *Unsent) []any { return []any{&u.changes, fromJSON{&u.Call}} })
 }
 
 // MarkSent removes calls from the list, except those that have changed since they were read.
 func (x *Index) MarkSent(ctx context.Context, calls []Unsent) error {
 	return x.Write(ctx, func(w *Writer) error {
 		for _, c := range calls {
-			if err := w.exec(`DELETE FROM unsent WHERE number = ? AND changes = ?`, c.Number, c.changes); err != nil {
-				return err
-			}
+			w.exec(`DELETE FROM unsent WHERE number = ? AND changes = ?`, c.Number, c.changes)
 		}
 		return nil
 	})
 }
 
 // CountUnsent returns the number of calls to send.
-func (x *Index) CountUnsent(ctx context.Context) (n int64, err error) {
-	err = x.each(ctx, `SELECT count(*) FROM unsent`, nil, func(scan func(...any) error) error { return scan(&n) })
-	return n, err
+func (x *Index) CountUnsent(ctx context.Context) (int64, error) {
+	counts, err := search(ctx, x, `SELECT count(*) FROM unsent`, nil, func(n *int64) []any { return []any{n} })
+	if err != nil {
+		return 0, err
+	}
+	return counts[0], nil
 }

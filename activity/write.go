@@ -30,7 +30,10 @@ type Row struct {
 }
 
 // Writer changes the index in a transaction. It is only valid during [Index.Write].
+//
+// After the first error, its methods find nothing, change nothing and return that error. Write then rolls the transaction back.
 type Writer struct {
+	err     error
 	ctx     context.Context //nolint:containedctx // context of the transaction
 	index   *Index
 	words   map[int64]indexed // of calls that are new in this transaction; writing them one by one would be five times slower
@@ -53,10 +56,12 @@ type count struct {
 func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 	err := x.change(ctx, func() error {
 		w := &Writer{ctx: ctx, index: x, words: map[int64]indexed{}, replace: map[int64]indexed{}, counts: map[count]int64{}, scores: map[int64]scoreSums{}}
-		if err := errors.Join(run(w), w.expire()); err != nil {
+		if err := run(w); err != nil {
 			return err
 		}
-		return w.flush()
+		w.expire()
+		w.flush()
+		return w.err
 	})
 	if err != nil {
 		return fmt.Errorf("write the index of calls: %w", err)
@@ -65,91 +70,77 @@ func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 }
 
 // flush writes the words, counts and scores at the end of the transaction.
-func (w *Writer) flush() error {
+func (w *Writer) flush() {
 	for _, number := range slices.Sorted(maps.Keys(w.words)) {
-		if err := w.exec(`INSERT INTO words (rowid, facets, text) VALUES (?, ?, ?)`, number, w.words[number].facets, w.words[number].text); err != nil {
-			return err
-		}
+		w.exec(`INSERT INTO words (rowid, facets, text) VALUES (?, ?, ?)`, number, w.words[number].facets, w.words[number].text)
 	}
 	for number, is := range w.replace {
-		if err := w.exec(`INSERT OR REPLACE INTO words (rowid, facets, text) VALUES (?, ?, ?)`, number, is.facets, is.text); err != nil {
-			return err
-		}
+		w.exec(`INSERT OR REPLACE INTO words (rowid, facets, text) VALUES (?, ?, ?)`, number, is.facets, is.text)
 	}
 	for c, n := range w.counts {
-		if err := w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot, c.agent, c.decision, c.rule, c.label, n); err != nil {
-			return err
+		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot, c.agent, c.decision, c.rule, c.label, n)
+	}
+	w.flushScores()
+}
+
+func (w *Writer) exec(query string, args ...any) {
+	if s := w.prepared(query); w.err == nil {
+		_, w.err = s.ExecContext(w.ctx, args...)
+	}
+}
+
+// one reads the only column of one row, and reports whether there is a row.
+func (w *Writer) one(into any, query string, args ...any) bool {
+	if s := w.prepared(query); w.err == nil {
+		if w.err = s.QueryRowContext(w.ctx, args...).Scan(into); errors.Is(w.err, sql.ErrNoRows) {
+			w.err = nil
+			return false
 		}
 	}
-	return w.flushScores()
+	return w.err == nil
 }
 
-func (w *Writer) exec(query string, args ...any) error {
-	s, err := w.prepared(query)
-	if err == nil {
-		_, err = s.ExecContext(w.ctx, args...)
+func (w *Writer) prepared(query string) *sql.Stmt {
+	if w.index.prepared[query] == nil && w.err == nil {
+		w.index.prepared[query], w.err = w.index.write.PrepareContext(w.ctx, query)
 	}
-	return err
-}
-
-// one reads one row. The error is [sql.ErrNoRows] if there is none.
-func (w *Writer) one(query string, args []any, into ...any) error {
-	s, err := w.prepared(query)
-	if err != nil {
-		return err
-	}
-	return s.QueryRowContext(w.ctx, args...).Scan(into...)
-}
-
-func (w *Writer) prepared(query string) (*sql.Stmt, error) {
-	s := w.index.prepared[query]
-	if s == nil {
-		var err error
-		if s, err = w.index.write.PrepareContext(w.ctx, query); err != nil {
-			return nil, err
-		}
-		w.index.prepared[query] = s
-	}
-	return s, nil
+	return w.index.prepared[query]
 }
 
 // Place returns the place up to which a source was read, or "" if it was not read yet.
-func (w *Writer) Place(source string) (value string, err error) {
-	err = w.one(`SELECT value FROM places WHERE name = ?`, []any{source}, &value)
-	if errors.Is(err, sql.ErrNoRows) {
-		return "", nil
-	}
-	return value, err
+func (w *Writer) Place(source string) (value string) {
+	w.one(&value, `SELECT value FROM places WHERE name = ?`, source)
+	return value
 }
 
 // SetPlace stores the place up to which a source was read.
 func (w *Writer) SetPlace(source, value string) error {
-	return w.exec(`INSERT OR REPLACE INTO places VALUES (?, ?)`, source, value)
+	w.exec(`INSERT OR REPLACE INTO places VALUES (?, ?)`, source, value)
+	return w.err
 }
 
 // Clear empties the index, so that all sources are read again.
 func (w *Writer) Clear() error {
 	_, err := w.index.write.ExecContext(w.ctx, `DELETE FROM calls; INSERT INTO words (words) VALUES ('delete-all'); DELETE FROM counts; DELETE FROM scores; DELETE FROM places`)
-	return err
+	w.err = cmp.Or(w.err, err)
+	return w.err
 }
 
-// find returns the number of the newest call that the condition selects.
-func (w *Writer) find(condition string, args ...any) (number int64, found bool, err error) {
-	err = w.one(`SELECT number FROM calls `+condition+` ORDER BY number DESC LIMIT 1`, args, &number)
-	if errors.Is(err, sql.ErrNoRows) {
-		return 0, false, nil
+// find returns the newest call that the condition selects, or nil.
+func (w *Writer) find(condition string, args ...any) *Row {
+	var r Row
+	if !w.one(fromJSON{&r}, `SELECT call FROM calls `+condition+` ORDER BY number DESC LIMIT 1`, args...) {
+		return nil
 	}
-	return number, err == nil, err
+	return &r
 }
 
-// FindRecord returns the number of the call with an id in the machine's log.
-func (w *Writer) FindRecord(id string) (number int64, found bool, err error) {
-	return w.find(`WHERE record = ?`, id)
-}
+// FindRecord returns the call with an id in the machine's log, or nil.
+func (w *Writer) FindRecord(id string) *Row { return w.find(`WHERE record = ?`, id) }
 
-// FindProof returns the number of the call in a ledger entry. The digest must match too, because an older ledger of this machine may have
+// FindProof returns the call in a ledger entry, or nil. The digest must match too, because an older ledger of this machine may have
 // had another call at the same index.
-func (w *Writer) FindProof(entry int64, digest string) (number int64, found bool, err error) {
+func (w *Writer) FindProof(entry int64, digest string) *Row {
 	return w.find(`WHERE entry = ? AND call ->> 'digest' = ?`, entry, digest)
 }
 
@@ -168,14 +159,10 @@ const waitingFor = 24 * time.Hour
 // Answer changes the newest call that waits for an approval, if there is one. It only considers calls of the given agent,
 // because another agent could name the same approval in its proofs. If agentID is "", it considers all agents.
 func (w *Writer) Answer(agentID, awaits string, change func(*Row)) error {
-	number, found, err := w.find(`WHERE awaits = ?1 AND (?2 = '' OR agent = ?2)`, short(awaits), agentID)
-	if err != nil || !found {
-		return err
-	}
-	return w.Change(number, change)
+	return w.Change(w.find(`WHERE awaits = ?1 AND (?2 = '' OR agent = ?2)`, short(awaits), agentID), change)
 }
 
-// Grant records that the newest attempt that waits for an approval has got it. The attempt did not run: only a repetition can.
+// Grant marks the newest attempt that waits for an approval as approved. That attempt did not run: only a repetition can.
 func (w *Writer) Grant(agentID, awaits string, change func(*Row)) error {
 	return w.Answer(agentID, awaits, func(r *Row) {
 		r.Granted = true
@@ -188,14 +175,11 @@ func stopped(r *Row) {
 }
 
 // expire stops calls that nobody approved in time.
-func (w *Writer) expire() error {
+func (w *Writer) expire() {
 	for {
-		number, found, err := w.find(`INDEXED BY calls_awaits WHERE awaits IS NOT NULL AND number < ?`, Number(time.Now().Add(-waitingFor)))
-		if err != nil || !found {
-			return err
-		}
-		if err := w.Change(number, stopped); err != nil {
-			return err
+		r := w.find(`INDEXED BY calls_awaits WHERE awaits IS NOT NULL AND number < ?`, Number(time.Now().Add(-waitingFor)))
+		if r == nil || w.Change(r, stopped) != nil {
+			return
 		}
 	}
 }
@@ -211,10 +195,7 @@ func (w *Writer) Add(at time.Time, r *Row) error {
 	for end := r.Number; r.Number == end; { // after a clock was set back, one millisecond can have more entries than numbers
 		end += numbersPerMilli
 		var newest sql.NullInt64
-		if err := w.one(`SELECT max(number) FROM calls WHERE number >= ? AND number < ?`, []any{r.Number, end}, &newest); err != nil {
-			return err
-		}
-		if newest.Valid {
+		if w.one(&newest, `SELECT max(number) FROM calls WHERE number >= ? AND number < ?`, r.Number, end) && newest.Valid {
 			r.Number = newest.Int64 + 1
 		}
 	}
@@ -233,15 +214,11 @@ func (w *Writer) save(r *Row) error {
 		r.Awaits = ""
 	}
 	text, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	if err := w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, ?, ?)`,
-		r.Number, r.AgentID, r.Decision, string(text), r.Entry, sql.NullString{String: r.Record, Valid: r.Record != ""}, short(r.Head), short(r.Awaits)); err != nil {
-		return err
-	}
+	w.err = cmp.Or(w.err, err)
+	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, ?, ?)`,
+		r.Number, r.AgentID, r.Decision, string(text), r.Entry, sql.NullString{String: r.Record, Valid: r.Record != ""}, short(r.Head), short(r.Awaits))
 	w.count(&r.Call, 1)
-	return nil
+	return w.err
 }
 
 // StepMin is the shortest time step for counts.
@@ -250,7 +227,7 @@ const StepMin = 5 * time.Minute
 func slotOf(at time.Time) int64 { return at.UnixMilli() / StepMin.Milliseconds() }
 
 func (w *Writer) count(c *client.Call, n int64) {
-	w.counts[count{slotOf(TimeOf(c.Number)), c.AgentID, c.Decision, c.Rule, labelOf(c)}] += n
+	w.counts[count{slotOf(time.UnixMilli(c.Number / numbersPerMilli)), c.AgentID, c.Decision, c.Rule, labelOf(c)}] += n
 }
 
 func labelOf(c *client.Call) string {
@@ -262,54 +239,45 @@ func labelOf(c *client.Call) string {
 	return ""
 }
 
-// Change loads a call, changes it and stores it.
-func (w *Writer) Change(number int64, change func(*Row)) error {
-	r, err := w.row(number)
-	if err != nil {
-		return err
+// Change changes a call and stores it. It does nothing if r is nil.
+func (w *Writer) Change(r *Row, change func(*Row)) error {
+	if r == nil {
+		return w.err
 	}
 	was := indexedOf(&r.Call)
 	w.count(&r.Call, -1)
 	change(r)
 	if is := indexedOf(&r.Call); is != was {
-		if _, added := w.words[number]; added {
-			w.words[number] = is
+		if _, added := w.words[r.Number]; added {
+			w.words[r.Number] = is
 		} else {
-			w.replace[number] = is
+			w.replace[r.Number] = is
 		}
 	}
 	return w.save(r)
 }
 
-// Join connects a call with its ledger entry, and adds the information from there.
-func (w *Writer) Join(number, entry int64, digest, session string) error {
-	other, found, err := w.FindProof(entry, digest)
-	if err != nil || found && other == number {
-		return err
+// Join connects a call with its ledger entry. If the index has that entry as another call, Join merges the two.
+func (w *Writer) Join(r *Row, entry int64, digest, session string) error {
+	ledger := w.FindProof(entry, digest)
+	switch {
+	case ledger == nil:
+		ledger = &Row{Call: client.Call{Entry: &entry, Digest: digest, Session: session}}
+	case ledger.Number == r.Number:
+		return nil
+	default:
+		w.remove(ledger)
 	}
-	ledger := &Row{Call: client.Call{Entry: &entry, Digest: digest, Session: session}}
-	if found {
-		if ledger, err = w.remove(other); err != nil {
-			return err
-		}
-	}
-	return w.Change(number, func(r *Row) { r.addProof(ledger) })
+	return w.Change(r, func(r *Row) { r.addProof(ledger) })
 }
 
-// remove deletes a call and returns it.
-func (w *Writer) remove(number int64) (*Row, error) {
-	r, err := w.row(number)
-	if err != nil {
-		return nil, err
+// remove deletes a call.
+func (w *Writer) remove(r *Row) {
+	w.exec(`DELETE FROM calls WHERE number = ?`, r.Number)
+	if _, added := w.words[r.Number]; !added {
+		w.exec(`DELETE FROM words WHERE rowid = ?`, r.Number)
 	}
-	if err := w.exec(`DELETE FROM calls WHERE number = ?`, number); err != nil {
-		return nil, err
-	}
+	delete(w.words, r.Number)
+	delete(w.replace, r.Number)
 	w.count(&r.Call, -1)
-	if _, added := w.words[number]; added {
-		delete(w.words, number)
-		return r, nil
-	}
-	delete(w.replace, number)
-	return r, w.exec(`DELETE FROM words WHERE rowid = ?`, number)
 }

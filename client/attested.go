@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -49,11 +50,7 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*Receipt, erro
 		case ctx.Err() == nil && !errors.Is(err, ErrNotFound):
 			return last, err
 		}
-		if ctx.Err() == nil {
-			// A node that is shutting down answers early.
-			_ = wait(ctx, c.cfg.BackoffMin) // the context is checked below
-		}
-		if ctx.Err() != nil {
+		if periodic.Sleep(ctx, c.cfg.BackoffMin) != nil { // pause, because a node that is shutting down answers early
 			return last, fmt.Errorf("wait until %s is %s: %w: %w", id, finality, ErrNotYet, context.Cause(ctx))
 		}
 	}
@@ -100,10 +97,9 @@ func (c *Client) bundle(ctx context.Context, what, path string, patient bool) ([
 			q = c.patience(FinalityAttested)
 		}
 		text, err := get[json.RawMessage](ctx, c, what, path, q)
-		var p *Problem
-		if errors.As(err, &p) && p.Status == http.StatusConflict {
+		if p, ok := errors.AsType[*Problem](err); ok && p.Status == http.StatusConflict {
 			err = fmt.Errorf("%w: %w", ErrNotYet, err)
-			if patient && wait(ctx, c.cfg.BackoffMin) == nil {
+			if patient && periodic.Sleep(ctx, c.cfg.BackoffMin) == nil {
 				continue
 			}
 		}
@@ -147,34 +143,25 @@ const inclusionPathMax = 62
 // It does not check what the leaf contains: compare LeafHash with the hash of your entry. It does not check the root either:
 // compare Root with a checkpoint or certificate.
 func (p *Inclusion) Verify() error {
-	root, err := parseHash("root", p.Root)
-	if err != nil {
-		return err
-	}
-	leaf, err := parseHash("leaf_hash", p.LeafHash)
-	if err != nil {
-		return err
-	}
 	if len(p.Path) > inclusionPathMax {
 		return fmt.Errorf("inclusion proof: path has %d hashes, at most %d", len(p.Path), inclusionPathMax)
 	}
-	path := make([]ledger.Hash, 0, len(p.Path))
-	for i, text := range p.Path {
-		h, err := parseHash(fmt.Sprintf("path[%d]", i), text)
-		if err != nil {
-			return err
+	var err error
+	parse := func(name, text string) (h ledger.Hash) {
+		if !pci.DecodeHex(h[:], text) && err == nil {
+			err = fmt.Errorf("inclusion proof: %s is %.80q: a hash has %d lower-case hexadecimal digits", name, text, 2*len(h))
 		}
-		path = append(path, h)
+		return h
+	}
+	root, leaf, path := parse("root", p.Root), parse("leaf_hash", p.LeafHash), make([]ledger.Hash, len(p.Path))
+	for i, text := range p.Path {
+		path[i] = parse(fmt.Sprintf("path[%d]", i), text)
+	}
+	if err != nil {
+		return err
 	}
 	if err := ledger.CheckInclusion(path, p.Size, root, p.Index, leaf); err != nil {
 		return fmt.Errorf("inclusion proof: leaf %d of %d: %w", p.Index, p.Size, err)
 	}
 	return nil
-}
-
-func parseHash(name, text string) (h ledger.Hash, err error) {
-	if !pci.DecodeHex(h[:], text) {
-		return h, fmt.Errorf("inclusion proof: %s is %.80q: a hash has %d lower-case hexadecimal digits", name, text, 2*len(h))
-	}
-	return h, nil
 }

@@ -1,9 +1,9 @@
 package client
 
 import (
+	"bytes"
 	"cmp"
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,7 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/internal/periodic"
 )
 
 // Config configures a [Client]. Only URLs is required.
@@ -26,8 +26,7 @@ type Config struct {
 	// URLs are the addresses of nodes of one region, in order of preference, such as http://127.0.0.1:8420 or
 	// unix:///home/ada/.bizra/node.sock. If a node does not answer, the client tries the next one.
 	URLs []string
-	// HTTPClient sends the requests. The default has time limits for connecting. A client of your own cannot reach unix://
-	// URLs. Redirects are never followed.
+	// HTTPClient sends the requests, except those to Unix sockets. The default has time limits for connecting. Redirects are never followed.
 	HTTPClient *http.Client
 	// RetriesMax is how often a request is repeated. 0 means 8, and a negative number means never.
 	RetriesMax int
@@ -60,16 +59,6 @@ func (c Config) withDefaults() Config {
 	if c.OnPause == nil {
 		c.OnPause = func(error, time.Duration) {}
 	}
-	if c.HTTPClient == nil {
-		c.HTTPClient = &http.Client{Transport: &http.Transport{
-			Proxy:                 proxyOf,
-			DialContext:           dialNode,
-			TLSHandshakeTimeout:   5 * time.Second,
-			MaxIdleConnsPerHost:   16,
-			IdleConnTimeout:       30 * time.Second, // shorter than the node's, which would close connections that we still use
-			ResponseHeaderTimeout: c.AttemptTimeout,
-		}}
-	}
 	return c
 }
 
@@ -82,7 +71,7 @@ func (c Config) validate() error {
 		if err != nil {
 			return fmt.Errorf("client: URL %q: %w", raw, err)
 		}
-		if u.Scheme == schemeUnix && u.Host == "" && len(u.Path) > 1 && u.RawQuery == "" && u.Fragment == "" {
+		if u.Scheme == "unix" && u.Host == "" && len(u.Path) > 1 && u.RawQuery == "" && u.Fragment == "" {
 			continue
 		}
 		if (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil {
@@ -98,11 +87,19 @@ func (c Config) validate() error {
 
 // Client sends requests to the nodes of one region. It is safe for concurrent use.
 type Client struct {
-	cfg  Config
-	http *http.Client
-	urls []string
-	at   atomic.Uint32 // URL to try first
+	cfg   Config
+	nodes []endpoint
+	at    atomic.Uint32 // index of the node to try first
 }
+
+// endpoint has the address of one node and an HTTP client that reaches it.
+type endpoint struct {
+	base string // prefix of request URLs
+	http http.Client
+}
+
+// socketBase is the base of every Unix socket. A URL's host cannot contain a path, so the endpoint's transport has the path.
+const socketBase = "http://socket.invalid"
 
 // New returns a client. It does not connect yet.
 func New(cfg Config) (*Client, error) {
@@ -110,98 +107,113 @@ func New(cfg Config) (*Client, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	hc := *cfg.HTTPClient
-	hc.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	c := &Client{cfg: cfg, http: &hc}
+	c := &Client{cfg: cfg}
 	for _, u := range cfg.URLs {
-		c.urls = append(c.urls, baseOf(u))
+		c.nodes = append(c.nodes, cfg.endpoint(u))
 	}
 	return c, nil
 }
 
+func (c Config) endpoint(node string) endpoint {
+	dialer := net.Dialer{Timeout: 5 * time.Second}
+	t := &http.Transport{
+		Proxy:                 http.ProxyFromEnvironment,
+		DialContext:           dialer.DialContext,
+		TLSHandshakeTimeout:   5 * time.Second,
+		MaxIdleConnsPerHost:   16,
+		IdleConnTimeout:       30 * time.Second, // shorter than the node's, which would close connections that we still use
+		ResponseHeaderTimeout: c.AttemptTimeout,
+	}
+	e := endpoint{strings.TrimRight(node, "/"), http.Client{Transport: t}}
+	if u, err := url.Parse(node); err == nil && u.Scheme == "unix" {
+		e.base, t.Proxy = socketBase, nil
+		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return dialer.DialContext(ctx, "unix", u.Path)
+		}
+	} else if c.HTTPClient != nil {
+		e.http = *c.HTTPClient
+	}
+	e.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return e
+}
+
 // Close closes idle connections.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() {
+	for i := range c.nodes {
+		c.nodes[i].http.CloseIdleConnections()
+	}
+}
+
+// current returns the node to try first. Call skip if it fails, so that later requests go to the next one.
+func (c *Client) current() (node *endpoint, skip func()) {
+	at := c.at.Load()
+	return &c.nodes[at], func() { c.at.CompareAndSwap(at, (at+1)%uint32(len(c.nodes))) } //nolint:gosec // nobody lists 2^32 nodes
+}
+
+// backoff returns the pause before a retry. earlier is the number of pauses so far.
+func (c *Client) backoff(earlier int) time.Duration {
+	limit := c.cfg.BackoffMin
+	for ; earlier > 0 && limit < c.cfg.BackoffMax; earlier-- {
+		limit = min(2*limit, c.cfg.BackoffMax)
+	}
+	return limit/2 + rand.N(limit/2+1) //nolint:gosec // jitter is no secret
+}
 
 type request struct {
-	method, path string
-	query        url.Values
-	contentType  string
-	accept       string
-	body         []byte
-	token        string // reader token; may be ""
-	bytesMax     int64  // limit for the response; 0 means responseBytesMax
+	method      string // "" means GET
+	path        string
+	query       url.Values
+	contentType string
+	accept      string
+	body        []byte
+	token       string // reader token; may be ""
+	bytesMax    int64  // limit for the response; 0 means responseBytesMax
 }
 
 type answer struct {
-	status     int
-	header     http.Header
-	body       []byte
-	retryAfter time.Duration // 0 without a Retry-After header
+	status int
+	header http.Header
+	body   []byte
 }
 
 // do sends a request until it gets a final answer. It tries the next node after each failure, and pauses after the last one.
 func (c *Client) do(ctx context.Context, r request) (*answer, error) {
-	var last error
-	backoff := c.cfg.BackoffMin
-	for attempt := 0; ; attempt++ {
-		at := c.at.Load()
-		ans, err := c.attempt(ctx, c.urls[int(at)%len(c.urls)], r)
-		if err == nil {
-			temporary := ans.problem()
-			if temporary == nil || !temporary.Temporary() {
+	r.method = cmp.Or(r.method, http.MethodGet)
+	for attempts := 1; ; attempts++ {
+		node, skip := c.current()
+		ans, last := c.attempt(ctx, node, r)
+		var asked time.Duration
+		if last == nil {
+			p := ans.problem()
+			if p == nil || !p.Temporary() || ans.receipt() != nil { // a refusal is final
 				return ans, nil
 			}
-			if ans.receipt() != nil {
-				return ans, nil // a refusal is final
+			last, asked = p, retryAfter(ans.header, time.Now())
+		}
+		if ctx.Err() == nil {
+			skip()
+			if attempts > c.cfg.RetriesMax || asked > c.cfg.RetryAfterMax {
+				return nil, fmt.Errorf("%s %s at %s: no decision after %d attempts: %w", r.method, r.path, strings.Join(c.cfg.URLs, ", "), attempts, last)
 			}
-			err = temporary
+			if attempts%len(c.nodes) == 0 {
+				pause := max(asked, c.backoff(attempts/len(c.nodes)-1))
+				c.cfg.OnPause(last, pause)
+				_ = periodic.Sleep(ctx, pause) // the context is checked below
+			}
 		}
-		last = err
 		if ctx.Err() != nil {
-			return nil, fmt.Errorf("%s %s: gave up after %d attempts: %w (last answer: %w)", r.method, r.path, attempt+1, context.Cause(ctx), last)
+			return nil, fmt.Errorf("%s %s: gave up after %d attempts: %w (last answer: %w)", r.method, r.path, attempts, context.Cause(ctx), last)
 		}
-		c.at.CompareAndSwap(at, (at+1)%uint32(len(c.urls))) //nolint:gosec // nobody lists 2^32 nodes
-		var asked time.Duration
-		if ans != nil {
-			asked = ans.retryAfter
-		}
-		if attempt >= c.cfg.RetriesMax || asked > c.cfg.RetryAfterMax {
-			return nil, fmt.Errorf("%s %s at %s: no decision after %d attempts: %w", r.method, r.path, strings.Join(c.cfg.URLs, ", "), attempt+1, last)
-		}
-		if (attempt+1)%len(c.urls) != 0 {
-			continue
-		}
-		pause := max(asked, backoff/2+rand.N(backoff/2+1)) //nolint:gosec // jitter is no secret
-		c.cfg.OnPause(last, pause)
-		if err := wait(ctx, pause); err != nil {
-			return nil, fmt.Errorf("%s %s: gave up after %d attempts: %w (last answer: %w)", r.method, r.path, attempt+1, err, last)
-		}
-		backoff = min(2*backoff, c.cfg.BackoffMax)
-	}
-}
-
-func wait(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }
 
 // send sends a request to a node. The caller closes the body of the response.
-func (c *Client) send(ctx context.Context, base string, r request) (*http.Response, error) {
-	target := base + r.path
+func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Response, error) {
+	target := node.base + r.path
 	if len(r.query) > 0 {
 		target += "?" + r.query.Encode()
 	}
-	var body io.Reader
-	if r.body != nil {
-		body = strings.NewReader(string(r.body))
-	}
-	req, err := http.NewRequestWithContext(ctx, r.method, target, body)
+	req, err := http.NewRequestWithContext(ctx, r.method, target, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, fmt.Errorf("make the request: %w", err)
 	}
@@ -215,14 +227,17 @@ func (c *Client) send(ctx context.Context, base string, r request) (*http.Respon
 	if token := cmp.Or(r.token, c.cfg.Token); token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
-	res, err := c.http.Do(req)
-	return res, withoutSocketHost(err)
+	res, err := node.http.Do(req)
+	if e, ok := errors.AsType[*url.Error](err); ok && node.base == socketBase {
+		err = e.Err // it names the socket's path instead of the artificial URL
+	}
+	return res, err
 }
 
-func (c *Client) attempt(ctx context.Context, base string, r request) (*answer, error) {
+func (c *Client) attempt(ctx context.Context, node *endpoint, r request) (*answer, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.AttemptTimeout)
 	defer cancel()
-	res, err := c.send(ctx, base, r)
+	res, err := c.send(ctx, node, r)
 	if err != nil {
 		return nil, err
 	}
@@ -230,12 +245,12 @@ func (c *Client) attempt(ctx context.Context, base string, r request) (*answer, 
 	limit := cmp.Or(r.bytesMax, responseBytesMax)
 	text, err := io.ReadAll(io.LimitReader(res.Body, limit+1))
 	if err != nil {
-		return nil, fmt.Errorf("read the answer of %s: %w", base, err)
+		return nil, fmt.Errorf("read the answer of %s: %w", node.base, err)
 	}
 	if int64(len(text)) > limit {
-		return nil, fmt.Errorf("the answer of %s has more than %d bytes", base, limit)
+		return nil, fmt.Errorf("the answer of %s has more than %d bytes", node.base, limit)
 	}
-	return &answer{status: res.StatusCode, header: res.Header, body: text, retryAfter: retryAfter(res.Header, time.Now())}, nil
+	return &answer{status: res.StatusCode, header: res.Header, body: text}, nil
 }
 
 // retryAfter reads Retry-After in both of its forms, RFC 9110 §10.2.3.
@@ -251,11 +266,19 @@ func retryAfter(h http.Header, now time.Time) time.Duration {
 }
 
 func (a *answer) media() string {
-	m, _, err := mime.ParseMediaType(a.header.Get("Content-Type"))
-	if err != nil {
-		return ""
-	}
+	m, _, _ := mime.ParseMediaType(a.header.Get("Content-Type")) // "" if the type is not valid
 	return m
+}
+
+// expect returns an error if the answer is a problem, or has another media type. "" accepts every type.
+func (a *answer) expect(media string) error {
+	if p := a.problem(); p != nil {
+		return p
+	}
+	if media != "" && a.media() != media {
+		return fmt.Errorf("the answer is %q, not %s: is this the address of a bizra node?", a.header.Get("Content-Type"), media)
+	}
+	return nil
 }
 
 // receipt returns the receipt in the answer, or nil.
@@ -286,79 +309,10 @@ func (a *answer) problem() *Problem {
 	return &Problem{Type: "about:blank", Title: http.StatusText(a.status), Status: a.status, Detail: detail}
 }
 
-func decode(a *answer, what string, into any) error {
-	if p := a.problem(); p != nil {
-		return fmt.Errorf("%s: %w", what, p)
-	}
-	if a.media() != MediaJSON {
-		return fmt.Errorf("%s: the answer is %q, not %s: is this the address of a bizra node?", what, a.header.Get("Content-Type"), MediaJSON)
-	}
-	if err := json.Unmarshal(a.body, into); err != nil {
-		return fmt.Errorf("%s: decode the answer: %w", what, err)
-	}
-	return nil
-}
-
 // escape returns a text as a path segment. It also escapes "." and "..", which a server would take for directories.
 func escape(segment string) string {
 	if segment == "." || segment == ".." {
 		return strings.ReplaceAll(segment, ".", "%2E")
 	}
 	return url.PathEscape(segment)
-}
-
-const (
-	schemeUnix  = "unix"
-	dialTimeout = 5 * time.Second
-	// socketSuffix ends the host names that stand for Unix sockets. The rest of the name is the socket's path in hexadecimal,
-	// because a URL's host cannot contain a path.
-	socketSuffix = ".socket.invalid"
-)
-
-// baseOf returns the prefix of all request URLs for a node.
-func baseOf(node string) string {
-	if path, ok := strings.CutPrefix(node, schemeUnix+"://"); ok {
-		if unescaped, err := url.PathUnescape(path); err == nil {
-			path = unescaped
-		}
-		return "http://" + hex.EncodeToString([]byte(path)) + socketSuffix
-	}
-	return strings.TrimRight(node, "/")
-}
-
-// socketOf returns the path of the Unix socket in a host name from [baseOf].
-func socketOf(host string) (path string, ok bool) {
-	digits, ok := strings.CutSuffix(host, socketSuffix)
-	if !ok {
-		return "", false
-	}
-	b := make([]byte, len(digits)/2)
-	ok = pci.DecodeHex(b, digits)
-	return string(b), ok
-}
-
-func dialNode(ctx context.Context, network, address string) (net.Conn, error) {
-	d := net.Dialer{Timeout: dialTimeout}
-	if host, _, err := net.SplitHostPort(address); err == nil {
-		if path, ok := socketOf(host); ok {
-			return d.DialContext(ctx, "unix", path)
-		}
-	}
-	return d.DialContext(ctx, network, address)
-}
-
-// proxyOf does the same as [http.ProxyFromEnvironment], but uses no proxy for Unix sockets.
-func proxyOf(r *http.Request) (*url.URL, error) {
-	if _, ok := socketOf(r.URL.Hostname()); ok {
-		return nil, nil //nolint:nilnil // net/http expects this for "no proxy"
-	}
-	return http.ProxyFromEnvironment(r)
-}
-
-// withoutSocketHost removes the artificial host name from an error. The remaining text has the socket's path.
-func withoutSocketHost(err error) error {
-	if e, ok := errors.AsType[*url.Error](err); ok && strings.Contains(e.URL, socketSuffix) {
-		return e.Err
-	}
-	return err
 }

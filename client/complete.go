@@ -31,23 +31,15 @@ type Signer struct {
 	Texts      string  // how free text is sent: [TextsBeside], [TextsNone] or [TextsPlain]; default: TextsBeside
 }
 
-func (s Signer) withDefaults() Signer {
-	if s.AgentID == "" && s.Key != nil {
-		s.AgentID = fmt.Sprintf("agent-%x", s.Key.Public())[:len("agent-")+16]
-	}
-	s.AgentType = cmp.Or(s.AgentType, pci.AgentPAT)
-	s.IhsanScore = cmp.Or(s.IhsanScore, IhsanScoreDefault)
-	s.SNRScore = cmp.Or(s.SNRScore, SNRScoreDefault)
-	return s
-}
-
-// Context is what the region knows, and a payload may leave out.
+// Context has the facts about a region that a signer needs. A payload may leave them out.
 type Context struct {
 	PolicyHash string
 	Region     string
 	StateHash  string // head of the payload's session, if the action builds on one
-	// PlainIntent keeps data.intent in the envelope, because the constitution compares its words: see [Policy.ComparesWords].
+	// PlainIntent keeps data.intent in the envelope, because the constitution compares its words with the operation's name.
 	PlainIntent bool
+	// Labels has the patterns of each label of the constitution, for [Payload.DeriveEffects].
+	Labels map[string][]string
 }
 
 // Payload is an action of an agent before it is signed.
@@ -96,10 +88,7 @@ func (p *Payload) Session() string {
 	if !strings.HasPrefix(p.Action, "session.") {
 		return ""
 	}
-	v, ok := p.Data.Get("session")
-	if !ok || v.Kind() != pci.StringKind {
-		return ""
-	}
+	v, _ := p.Data.Get("session")
 	return v.String()
 }
 
@@ -113,35 +102,19 @@ func Complete(p *Payload, s Signer, c Context) (*Proof, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := draft(p, s, c)
-	if err != nil {
-		return nil, err
+	d := pci.Draft{AgentType: cmp.Or(s.AgentType, pci.AgentPAT), AgentID: cmp.Or(s.AgentID, fmt.Sprintf("agent-%.8x", s.Key.Public())),
+		Action: p.Action, Data: p.Data, PolicyHash: *cmp.Or(p.PolicyHash, &c.PolicyHash), StateHash: *cmp.Or(p.StateHash, &c.StateHash),
+		IhsanScore: cmp.Or(s.IhsanScore, IhsanScoreDefault), SNRScore: cmp.Or(s.SNRScore, SNRScoreDefault), Urgency: s.Urgency}
+	if _, has := p.Data.Get("region"); !has && !p.Builds() && c.Region != "" {
+		if d.Data, err = withMember(p.Data, "region", c.Region); err != nil {
+			return nil, fmt.Errorf("complete a payload: %w", err)
+		}
 	}
 	env, err := pci.Sign(d, s.Key)
 	if err != nil {
 		return nil, err
 	}
 	return &Proof{env, texts}, nil
-}
-
-// draft returns what [Complete] signs.
-func draft(p *Payload, s Signer, c Context) (pci.Draft, error) {
-	s = s.withDefaults()
-	d := pci.Draft{AgentType: s.AgentType, AgentID: s.AgentID, Action: p.Action, Data: p.Data, PolicyHash: c.PolicyHash, StateHash: c.StateHash,
-		IhsanScore: s.IhsanScore, SNRScore: s.SNRScore, Urgency: s.Urgency}
-	if p.PolicyHash != nil {
-		d.PolicyHash = *p.PolicyHash
-	}
-	if p.StateHash != nil {
-		d.StateHash = *p.StateHash
-	}
-	if _, has := p.Data.Get("region"); !has && !p.Builds() && c.Region != "" {
-		var err error
-		if d.Data, err = withMember(p.Data, "region", c.Region); err != nil {
-			return d, fmt.Errorf("complete a payload: %w", err)
-		}
-	}
-	return d, nil
 }
 
 // withMember adds a member to an object that does not have it.
@@ -156,19 +129,11 @@ func withMember(object pci.Value, name string, value any) (pci.Value, error) {
 // Complete reads the policy_hash from the region and calls the function [Complete]. If an action builds on a session and has no state_hash,
 // it uses the session's only tip. It also derives the effects of a shell command: see [Payload.DeriveEffects].
 func (c *Client) Complete(ctx context.Context, p *Payload, s Signer) (*Proof, error) {
-	policy, err := c.Policy(ctx)
+	known, err := c.Context(ctx)
 	if err != nil {
 		return nil, err
 	}
-	labels, err := policy.Labels()
-	if err != nil {
-		return nil, err
-	}
-	if p, err = p.DeriveEffects(labels); err != nil {
-		return nil, err
-	}
-	known := Context{PolicyHash: policy.PolicyHash, Region: policy.Region}
-	if known.PlainIntent, err = policy.ComparesWords(); err != nil {
+	if p, err = p.DeriveEffects(known.Labels); err != nil {
 		return nil, err
 	}
 	if p.Builds() && p.StateHash == nil {
@@ -204,28 +169,25 @@ func (c *Client) Tip(ctx context.Context, id string) (string, error) {
 	return "", fmt.Errorf("session %s has %d tips: set state_hash to the one to build on:%s", id, len(s.Tips), heads.String())
 }
 
-// Labels returns the constitution's labels by name. Each has the patterns with which a guard labels effects.
-func (p *Policy) Labels() (map[string][]string, error) {
-	law, err := p.rules()
-	return law.Labels, err
+// Context returns the context of a proof under this policy, without StateHash.
+func (p *Policy) Context() (Context, error) {
+	var law struct {
+		Labels    map[string][]string
+		Composite struct{ Fidelity string }
+	}
+	if err := json.Unmarshal(p.Constitution, &law); err != nil && len(p.Constitution) > 0 {
+		return Context{}, fmt.Errorf("read the constitution: %w", err)
+	}
+	return Context{PolicyHash: p.PolicyHash, Region: p.Region, PlainIntent: law.Composite.Fidelity == "words", Labels: law.Labels}, nil
 }
 
-// rules is the part of the constitution that a signer needs.
-type rules struct {
-	Labels    map[string][]string `json:"labels"`
-	Composite struct {
-		Fidelity string `json:"fidelity"`
-	} `json:"composite"`
-}
-
-func (p *Policy) rules() (r rules, err error) {
-	if len(p.Constitution) == 0 {
-		return r, nil
+// Context reads the policy in force and calls [Policy.Context].
+func (c *Client) Context(ctx context.Context) (Context, error) {
+	policy, err := c.Policy(ctx)
+	if err != nil {
+		return Context{}, err
 	}
-	if err := json.Unmarshal(p.Constitution, &r); err != nil {
-		return r, fmt.Errorf("read the constitution: %w", err)
-	}
-	return r, nil
+	return policy.Context()
 }
 
 // DeriveEffects adds data.effects to a transition to computing that has none, if data.input.command is a shell command.

@@ -9,11 +9,12 @@ import (
 
 func TestDeriveEffects(t *testing.T) {
 	policy := client.Policy{Constitution: json.RawMessage(`{"labels":{"production":["prod"]},"limits":{}}`)}
-	labels, err := policy.Labels()
+	known, err := policy.Context()
+	labels := known.Labels
 	if err != nil || len(labels["production"]) != 1 {
 		t.Fatalf("labels %v, %v", labels, err)
 	}
-	if none, err := new(client.Policy).Labels(); err != nil || none != nil {
+	if none, err := new(client.Policy).Context(); err != nil || none.Labels != nil {
 		t.Errorf("without a constitution: labels %v, %v", none, err)
 	}
 	for name, c := range map[string]struct{ payload, want string }{

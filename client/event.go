@@ -3,18 +3,19 @@ package client
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
-	"math/rand/v2"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/bizra/bizra/internal/periodic"
 )
 
 // The values of [Event.Kind].
@@ -100,98 +101,65 @@ var errEvents = errors.New("the stream of events ended")
 // it comes when the context ends, a node refuses the request, or [Config.RetriesMax] retries in a row have failed.
 func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		left := false
-		backoff, failures := c.cfg.BackoffMin, 0
-		for {
-			moved, err := c.stream(ctx, &from, func(e Event) bool {
-				left = !yield(e, nil)
-				return !left
-			})
-			if left {
+		for failures := 0; ; failures++ {
+			node, skip := c.current()
+			moved, err := c.stream(ctx, node, &from, func(e Event) bool { return yield(e, nil) })
+			if err == nil {
 				return
 			}
 			if ctx.Err() != nil {
 				yield(Event{}, fmt.Errorf("events: %w", context.Cause(ctx)))
 				return
 			}
-			var p *Problem
-			final := errors.As(err, &p) && !p.Temporary()
 			if moved {
-				backoff, failures = c.cfg.BackoffMin, 0
+				failures = 0
 			}
-			if failures++; final || failures > c.cfg.RetriesMax {
+			if p, ok := errors.AsType[*Problem](err); ok && !p.Temporary() || failures >= c.cfg.RetriesMax {
 				yield(Event{}, fmt.Errorf("events of %s: %w", strings.Join(c.cfg.URLs, ", "), err))
 				return
 			}
-			at := c.at.Load()
-			c.at.CompareAndSwap(at, (at+1)%uint32(len(c.urls))) //nolint:gosec // nobody lists 2^32 nodes
-			_ = wait(ctx, backoff/2+rand.N(backoff/2+1))        //nolint:gosec // jitter is no secret; the next round checks the context
-			backoff = min(2*backoff, c.cfg.BackoffMax)
+			skip()
+			_ = periodic.Sleep(ctx, c.backoff(failures)) // the next round checks the context
 		}
 	}
 }
 
-// stream reads one stream until it ends, and moves from to the next entry. moved reports whether any event came.
-func (c *Client) stream(ctx context.Context, from *EventsFrom, take func(Event) bool) (moved bool, err error) {
+// stream reads the events of one node, and advances from. moved reports whether any event came. The error is nil only if take returned false.
+func (c *Client) stream(ctx context.Context, node *endpoint, from *EventsFrom, take func(Event) bool) (moved bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	silent := time.AfterFunc(eventSilence, func() { cancel(fmt.Errorf("%w: nothing received for %v", errEvents, eventSilence)) })
 	defer cancel(nil)
 	defer silent.Stop()
-	q := url.Values{}
+	q := query("kinds", strings.Join(from.Kinds, ","))
 	if from.Index != nil {
 		q.Set("from", strconv.FormatInt(*from.Index, 10))
 	}
-	if len(from.Kinds) > 0 {
-		q.Set("kinds", strings.Join(from.Kinds, ","))
-	}
-	res, err := c.send(ctx, c.urls[int(c.at.Load())%len(c.urls)], request{method: http.MethodGet, path: "/v1/events", query: q, accept: MediaEvents})
+	res, err := c.send(ctx, node, request{method: http.MethodGet, path: "/v1/events", query: q, accept: MediaEvents})
 	if err != nil {
 		return false, err
 	}
 	defer res.Body.Close()
-	if ans := (&answer{status: res.StatusCode, header: res.Header}); ans.media() != MediaEvents || ans.problem() != nil {
-		if ans.body, err = io.ReadAll(io.LimitReader(res.Body, problemBytesMax)); err != nil {
-			return false, err
-		}
-		if p := ans.problem(); p != nil {
-			return false, p
-		}
-		return false, fmt.Errorf("the answer is %q, not %s: is this the address of a bizra node?", res.Header.Get("Content-Type"), MediaEvents)
+	if ans := (&answer{status: res.StatusCode, header: res.Header}); ans.expect(MediaEvents) != nil {
+		ans.body, err = io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
+		return false, cmp.Or(err, ans.expect(MediaEvents))
 	}
 	sc := bufio.NewScanner(res.Body)
 	sc.Buffer(nil, eventLineBytesMax)
 	var e rawEvent
 	for sc.Scan() {
 		silent.Reset(eventSilence)
-		if !e.line(sc.Bytes()) {
-			if len(sc.Bytes()) == 0 { // no data; the first such event says where the stream begins
-				if last, ok := e.index(); ok && from.Index == nil {
-					from.Index = new(last + 1)
-				}
-				e = rawEvent{}
-			}
-			if len(e.data) > eventBytesMax {
+		if line := sc.Bytes(); len(line) > 0 {
+			if e.add(line); len(e.data) > eventBytesMax {
 				return moved, fmt.Errorf("an event has more than %d bytes", eventBytesMax)
 			}
 			continue
 		}
-		event, known, err := e.event()
-		e = rawEvent{}
+		event, known, err := e.decode(from)
 		if err != nil {
 			return moved, err
 		}
-		if !known {
-			moved = true
-			continue
-		}
-		if event.Receipt != nil {
-			if from.Index != nil && event.Index < *from.Index {
-				return moved, fmt.Errorf("the node sent the receipt of entry %d instead of that of entry %d or a later one", event.Index, *from.Index)
-			}
-			from.Index = new(event.Index + 1)
-		}
-		moved = true
-		if !take(event) {
+		moved, e = moved || len(e.data) > 0, rawEvent{}
+		if known && !take(event) {
 			return true, nil
 		}
 	}
@@ -204,12 +172,8 @@ type rawEvent struct {
 	data     []byte
 }
 
-// line adds a line. It reports whether the line ends an event with data.
-func (e *rawEvent) line(text []byte) (done bool) {
-	if len(text) == 0 {
-		return len(e.data) > 0
-	}
-	name, value, _ := bytes.Cut(text, []byte(":"))
+func (e *rawEvent) add(line []byte) {
+	name, value, _ := bytes.Cut(line, []byte(":"))
 	value = bytes.TrimPrefix(value, []byte(" "))
 	switch string(name) {
 	case "id":
@@ -219,33 +183,32 @@ func (e *rawEvent) line(text []byte) (done bool) {
 	case "data":
 		e.data = append(e.data, value...)
 	}
-	return false
 }
 
-func (e *rawEvent) index() (index int64, ok bool) {
+// decode decodes a complete event, and advances from. known is false for an event without data, or of a kind that only newer programs know.
+func (e *rawEvent) decode(from *EventsFrom) (event Event, known bool, err error) {
 	index, err := strconv.ParseInt(e.id, 10, 64)
-	return index, err == nil && index >= 0
-}
-
-// event decodes the event. known is false for a kind that only newer programs know.
-func (e *rawEvent) event() (event Event, known bool, err error) {
+	numbered := err == nil && index >= 0
+	if len(e.data) == 0 && numbered && from.Index == nil { // it says where the stream begins
+		from.Index = new(index + 1)
+	}
 	event.Kind = e.kind
-	into := map[string]func() any{
-		EventReceipt:     func() any { event.Receipt = &Receipt{}; return event.Receipt },
-		EventCertificate: func() any { event.Certificate = &CertificateEvent{}; return event.Certificate },
-		EventLocal:       func() any { event.Local = &LocalEvent{}; return event.Local },
-		EventAlarm:       func() any { event.Alarm = &AlarmEvent{}; return event.Alarm },
-	}[e.kind]
-	if into == nil {
+	into := map[string]any{EventReceipt: &event.Receipt, EventCertificate: &event.Certificate, EventLocal: &event.Local, EventAlarm: &event.Alarm}[e.kind]
+	if into == nil || len(e.data) == 0 {
 		return event, false, nil
 	}
-	if err := json.Unmarshal(e.data, into()); err != nil {
+	switch err := json.Unmarshal(e.data, into); {
+	case err != nil:
 		return event, false, fmt.Errorf("decode an event of kind %s: %w", e.kind, err)
-	}
-	if e.kind == EventReceipt {
-		if event.Index, known = e.index(); !known {
-			return event, false, fmt.Errorf("decode a receipt: its id %.40q is not the index of an entry", e.id)
-		}
+	case event == Event{Kind: e.kind}:
+		return event, false, fmt.Errorf("decode an event of kind %s: it is null", e.kind)
+	case e.kind != EventReceipt:
+	case !numbered:
+		return event, false, fmt.Errorf("decode a receipt: its id %.40q is not the index of an entry", e.id)
+	case from.Index != nil && index < *from.Index:
+		return event, false, fmt.Errorf("the node sent the receipt of entry %d instead of that of entry %d or a later one", index, *from.Index)
+	default:
+		event.Index, from.Index = index, new(index+1)
 	}
 	return event, true, nil
 }

@@ -56,10 +56,5 @@ func (c *Client) Judge(ctx context.Context, q Question) (*Judgement, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ask for a judgement: data is not JSON: %w", err)
 	}
-	ans, err := c.do(ctx, request{method: http.MethodPost, path: "/v1/judgements", contentType: MediaJSON, body: body})
-	if err != nil {
-		return nil, fmt.Errorf("ask for a judgement: %w", err)
-	}
-	var j Judgement
-	return &j, decode(ans, "ask for a judgement", &j)
+	return read[Judgement](ctx, c, "ask for a judgement", request{method: http.MethodPost, path: "/v1/judgements", contentType: MediaJSON, body: body})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -30,24 +29,26 @@ func get[T any](ctx context.Context, c *Client, what, path string, query url.Val
 // read requests a JSON document. It ignores [Config.Stale], for routes without that choice.
 func read[T any](ctx context.Context, c *Client, what string, r request) (*T, error) {
 	var document T
-	ans, err := c.raw(ctx, what, r)
+	body, err := c.raw(ctx, what, r, MediaJSON)
 	if err != nil {
 		return &document, err
 	}
-	return &document, decode(ans, what, &document)
+	if err := json.Unmarshal(body, &document); err != nil {
+		return &document, fmt.Errorf("%s: decode the answer: %w", what, err)
+	}
+	return &document, nil
 }
 
-// raw requests a document of any media type. what describes the request in errors. The answer is never nil.
-func (c *Client) raw(ctx context.Context, what string, r request) (*answer, error) {
-	r.method = http.MethodGet
+// raw requests a document of a media type, or of any type if media is "". what describes the request in errors.
+func (c *Client) raw(ctx context.Context, what string, r request, media string) ([]byte, error) {
 	ans, err := c.do(ctx, r)
+	if err == nil {
+		err = ans.expect(media)
+	}
 	if err != nil {
-		return &answer{}, fmt.Errorf("%s: %w", what, err)
+		return nil, fmt.Errorf("%s: %w", what, err)
 	}
-	if p := ans.problem(); p != nil {
-		return &answer{}, fmt.Errorf("%s: %w", what, p)
-	}
-	return ans, nil
+	return ans.body, nil
 }
 
 // query returns query parameters from names and values in turn. It leaves out empty values.
@@ -188,8 +189,7 @@ const entryBundleBytesMax = torchwood.TileWidth * (2 + 65535)
 // Checkpoint returns the newest certificate of the region's ledger, with the signatures of outside witnesses.
 // The error matches [ErrNotFound] if there is no certificate yet.
 func (c *Client) Checkpoint(ctx context.Context) ([]byte, error) {
-	ans, err := c.raw(ctx, "read the checkpoint", request{path: "/checkpoint"})
-	return ans.body, err
+	return c.raw(ctx, "read the checkpoint", request{path: "/checkpoint"}, "")
 }
 
 // Tile returns a tile of the region's ledger. Level -1 is a bundle of entries, for which the token must be a reader token ([ReaderToken]),
@@ -199,6 +199,5 @@ func (c *Client) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, e
 	if t.L == -1 {
 		r.token, r.bytesMax = token, entryBundleBytesMax
 	}
-	ans, err := c.raw(ctx, "read "+r.path[1:], r)
-	return ans.body, err
+	return c.raw(ctx, "read "+r.path[1:], r, "")
 }

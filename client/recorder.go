@@ -43,7 +43,6 @@ type Recorder struct {
 
 	mu      sync.Mutex // held while an action runs
 	known   Context    // the policy and the session's head
-	labels  map[string][]string
 	state   session.State
 	pending []byte // submission of a transition without an answer
 }
@@ -138,8 +137,10 @@ func (r *Recorder) Close(ctx context.Context) error {
 
 // ready moves the session to active, where an action can begin.
 func (r *Recorder) ready(ctx context.Context) error {
-	if err := r.settle(ctx); err != nil {
-		return err
+	if r.pending != nil { // its answer did not arrive; the region accepts a proof only once
+		if _, err := r.send(ctx); err != nil {
+			return err
+		}
 	}
 	if r.state == session.Computing { // an earlier process ended during an action
 		if err := r.result(ctx, "no result was recorded", 0); err != nil {
@@ -203,7 +204,7 @@ func (r *Recorder) sign(action string, data map[string]any, texts string) error 
 	if p.Data, err = pci.Parse(text, pci.Limits{}); err != nil {
 		return fmt.Errorf("write the data of a proof: %w", err)
 	}
-	if p, err = p.DeriveEffects(r.labels); err != nil {
+	if p, err = p.DeriveEffects(r.known.Labels); err != nil {
 		return err
 	}
 	signer := r.signer
@@ -214,15 +215,6 @@ func (r *Recorder) sign(action string, data map[string]any, texts string) error 
 	}
 	r.pending = proof.Submission()
 	return nil
-}
-
-// settle submits a proof again if its answer did not arrive. The region accepts a proof only once.
-func (r *Recorder) settle(ctx context.Context) error {
-	if r.pending == nil {
-		return nil
-	}
-	_, err := r.send(ctx)
-	return err
 }
 
 func (r *Recorder) send(ctx context.Context) (*Receipt, error) {
@@ -242,15 +234,11 @@ func (r *Recorder) send(ctx context.Context) (*Receipt, error) {
 }
 
 func (r *Recorder) readPolicy(ctx context.Context) error {
-	policy, err := r.client.Policy(ctx)
-	if err != nil {
-		return err
+	known, err := r.client.Context(ctx)
+	if err == nil {
+		known.StateHash = r.known.StateHash
+		r.known = known
 	}
-	r.known.PolicyHash, r.known.Region = policy.PolicyHash, policy.Region
-	if r.labels, err = policy.Labels(); err != nil {
-		return err
-	}
-	r.known.PlainIntent, err = policy.ComparesWords()
 	return err
 }
 

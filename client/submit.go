@@ -1,8 +1,8 @@
 package client
 
 import (
-	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +10,7 @@ import (
 	"net/http"
 
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -69,16 +70,16 @@ func (c *Client) post(ctx context.Context, path string, body, envelope []byte) (
 	if err != nil {
 		return nil, fmt.Errorf("submit a proof: %w", err)
 	}
-	if r := ans.receipt(); r != nil {
-		if err := checkOf(r, envelope); err != nil {
-			return nil, fmt.Errorf("submit a proof: %w", err)
-		}
-		return r, nil
+	r := ans.receipt() // a refusal has one too, whatever its status
+	if r == nil {
+		err = cmp.Or(ans.expect(MediaJSON), errors.New("the answer is not a receipt: is this the address of a bizra node?"))
+	} else {
+		err = checkOf(r, envelope)
 	}
-	if err := decode(ans, "submit a proof", &Receipt{}); err != nil {
-		return nil, err
+	if err != nil {
+		return nil, fmt.Errorf("submit a proof: %w", err)
 	}
-	return nil, fmt.Errorf("submit a proof: the answer is not a receipt: is this the address of a bizra node?")
+	return r, nil
 }
 
 // SubmitAll submits signed envelopes in order, in requests of at most [BatchLinesMax] proofs. It returns an outcome for each,
@@ -109,15 +110,10 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]Outcome
 	open := make([]int, 0, len(envelopes))
 	lines := make([][]byte, len(envelopes))
 	for i, e := range envelopes {
-		line, problem := oneLine(e)
-		if problem != nil {
-			outcomes[i] = Outcome{Problem: problem}
-			continue
+		if lines[i], outcomes[i].Problem = oneLine(e); outcomes[i].Problem == nil {
+			open = append(open, i)
 		}
-		lines[i] = line
-		open = append(open, i)
 	}
-	backoff := c.cfg.BackoffMin
 	for round := 0; len(open) > 0; round++ {
 		var body bytes.Buffer
 		for _, i := range open {
@@ -143,37 +139,28 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]Outcome
 		if open = again; len(open) == 0 || round >= min(lineRoundsMax, c.cfg.RetriesMax) {
 			break
 		}
-		if err := wait(ctx, backoff); err != nil {
+		if err := periodic.Sleep(ctx, c.backoff(round)); err != nil {
 			return nil, err
 		}
-		backoff = min(2*backoff, c.cfg.BackoffMax)
 	}
 	return outcomes, nil
 }
 
 func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]Outcome, error) {
 	ans, err := c.do(ctx, request{method: http.MethodPost, path: "/v1/proofs", contentType: MediaNDJSON, body: body})
+	if err == nil {
+		err = ans.expect(MediaNDJSON)
+	}
 	if err != nil {
 		return nil, err
 	}
-	if p := ans.problem(); p != nil {
-		return nil, p
-	}
-	if ans.media() != MediaNDJSON {
-		return nil, fmt.Errorf("the answer is %q, not %s: is this the address of a bizra node?", ans.header.Get("Content-Type"), MediaNDJSON)
-	}
 	outcomes := make([]Outcome, 0, count)
-	sc := bufio.NewScanner(bytes.NewReader(ans.body))
-	sc.Buffer(nil, responseBytesMax)
-	for sc.Scan() {
+	for line := range bytes.Lines(ans.body) {
 		var o Outcome
-		if err := o.UnmarshalJSON(sc.Bytes()); err != nil {
+		if err := o.UnmarshalJSON(line); err != nil {
 			return nil, fmt.Errorf("line %d of the answer: %w", len(outcomes)+1, err)
 		}
 		outcomes = append(outcomes, o)
-	}
-	if err := sc.Err(); err != nil {
-		return nil, fmt.Errorf("read the answer: %w", err)
 	}
 	if len(outcomes) != count {
 		return nil, fmt.Errorf("the answer has %d lines for %d proofs", len(outcomes), count)

@@ -124,15 +124,6 @@ func (d *detacher) digest(name string, v pci.Value) (any, error) {
 	return digest.Members(), nil
 }
 
-// fidelityOfWords is the composite.fidelity of a constitution that compares the words of the intent with the operation's name.
-const fidelityOfWords = "words"
-
-// ComparesWords reports whether the constitution compares the words of an intent. The intent must then be plain text.
-func (p *Policy) ComparesWords() (bool, error) {
-	law, err := p.rules()
-	return law.Composite.Fidelity == fidelityOfWords, err
-}
-
 // EntryText is a text beside an entry of the ledger.
 type EntryText struct {
 	Index int64  `json:"index"` // index of the entry
@@ -177,11 +168,11 @@ func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 // or if they were erased. The token is a reader token ([ReaderToken]), or "" if the node has opened its entries.
 func (c *Client) Texts(ctx context.Context, id, token string) ([]detached.Text, error) {
 	what := "read the texts of proof " + id
-	ans, err := c.raw(ctx, what, request{path: "/v1/proofs/" + escape(id) + "/texts", token: token})
+	body, err := c.raw(ctx, what, request{path: "/v1/proofs/" + escape(id) + "/texts", token: token}, "")
 	if err != nil {
 		return nil, err
 	}
-	texts, err := detached.ParseTexts(ans.body)
+	texts, err := detached.ParseTexts(body)
 	if err != nil {
 		return nil, fmt.Errorf("%s: decode the answer: %w", what, err)
 	}

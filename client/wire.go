@@ -1,12 +1,12 @@
 package client
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/bizra/bizra/fsm/detached"
@@ -84,18 +84,11 @@ type Problem struct {
 
 // Error returns the problem in one line.
 func (p *Problem) Error() string {
-	var b strings.Builder
+	text := fmt.Sprintf("%s (HTTP %d)", cmp.Or(p.Detail, p.Title), p.Status)
 	if p.Name != "" {
-		b.WriteString(p.Name + ": ")
+		return p.Name + ": " + text
 	}
-	switch {
-	case p.Detail != "":
-		b.WriteString(p.Detail)
-	case p.Title != "":
-		b.WriteString(p.Title)
-	}
-	fmt.Fprintf(&b, " (HTTP %d)", p.Status)
-	return b.String()
+	return text
 }
 
 // Is reports a match with [ErrNotFound] for status 404.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/url"
 	"path"
 	"slices"
 	"strconv"
@@ -57,13 +58,12 @@ func (r row) Class() string {
 	if r.Changed {
 		return "stop"
 	}
-	switch r.Decision {
-	case client.CallStopped:
-		return "stop"
-	case client.CallWaiting:
-		return "wait"
-	}
-	return ""
+	return decisionClass(r.Decision)
+}
+
+// decisionClass returns the CSS class for a call that did not run, and "" for all others.
+func decisionClass(decision string) string {
+	return map[string]string{client.CallStopped: "stop", client.CallWaiting: "wait"}[decision]
 }
 
 const chipsInLog = 2
@@ -76,13 +76,7 @@ func (r row) More() int { return max(0, len(r.Chips)-chipsInLog) }
 
 // Icon returns the name of the decision's icon.
 func (r row) Icon() string {
-	switch r.Decision {
-	case client.CallStopped:
-		return "stopped"
-	case client.CallWaiting:
-		return "clock"
-	}
-	return "done"
+	return cmp.Or(map[string]string{client.CallStopped: "stopped", client.CallWaiting: "clock"}[r.Decision], "done")
 }
 
 func (r row) Verdict() string {
@@ -132,7 +126,7 @@ func (h *Handler) activity(q *request) (*content, error) {
 	if err != nil {
 		return nil, err
 	}
-	h.addCommands(q, list.Calls)
+	h.cfg.Region.AddCommands(q.Context(), list.Calls, q.token)
 	for i := range list.Calls {
 		c := &list.Calls[i]
 		r := q.row(c, f)
@@ -251,16 +245,10 @@ func (s *sums) say(f *filter, period string) *summary {
 	}
 	say := &summary{Lead: words.Number(int64(len(s.agents))) + plural(len(s.agents), " agent", " agents") + " made " + number(s.all) + plural(int(s.all), " call ", " calls ") + period + "."}
 	add := func(n int64, class, one, many, name, value string) {
-		if n == 0 {
-			return
+		if n > 0 {
+			only := filter{values: url.Values{"since": {cmp.Or(f.values.Get("since"), "today")}}}
+			say.Parts = append(say.Parts, part{Text: number(n) + plural(int(n), one, many), Class: class, Link: only.with("/activity", name, value)})
 		}
-		only := &filter{values: map[string][]string{}}
-		if since := f.values.Get("since"); since != "" {
-			only.values.Set("since", since)
-		} else {
-			only.values.Set("since", "today")
-		}
-		say.Parts = append(say.Parts, part{Text: number(n) + plural(int(n), one, many), Class: class, Link: only.with("/activity", name, value)})
 	}
 	add(s.decisions[client.CallStopped], "stop", " was stopped", " were stopped", "decision", client.CallStopped)
 	add(s.decisions[client.CallWaiting], "wait", " waits for a person", " wait for a person", "decision", client.CallWaiting)
@@ -384,11 +372,4 @@ func (q *request) clock(text string) string {
 		return at.Format("2 Jan 15:04")
 	}
 	return at.Format(time.DateOnly)
-}
-
-func worst(effects []effect.Effect) *effect.Effect {
-	if len(effects) == 0 {
-		return nil
-	}
-	return new(slices.MinFunc(effects, effect.BySeverity))
 }

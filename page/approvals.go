@@ -142,8 +142,8 @@ func newAsk(q *request, w Waiting) ask {
 			a.Others = append(a.Others, argument{arg.Name, piecesOf(arg.Text, "")})
 		}
 	}
-	if v := worst(w.Effects); v != nil {
-		a.Title = capital(words.To(*v))
+	if len(w.Effects) > 0 {
+		a.Title = capital(words.To(slices.MinFunc(w.Effects, effect.BySeverity)))
 	}
 	for _, e := range w.Effects {
 		t := touch{Text: capital(words.To(effect.Effect{Does: e.Does, What: e.What, Where: e.Where, Whole: e.Whole})), Note: e.Label}

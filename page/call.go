@@ -29,7 +29,7 @@ func (h *Handler) call(q *request, id string, f *filter) (*callDetail, error) {
 		return nil, err
 	}
 	one := []client.Call{*c}
-	h.addCommands(q, one)
+	h.cfg.Region.AddCommands(q.Context(), one, q.token)
 	c = &one[0]
 	d := &callDetail{row: q.row(c, f), Back: f.with("/activity", "", ""), Story: words.Story(c)}
 	d.Pieces = piecesOf(c.Command, c.Part)

@@ -2,8 +2,8 @@ package page
 
 import (
 	"fmt"
+	"maps"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -94,9 +94,7 @@ func (f *filter) words() string { return strings.ReplaceAll(f.values.Get("text")
 // with returns the address of a page with one filter changed. If value is "", the filter is removed.
 func (f *filter) with(path, name, value string) string {
 	v := url.Values{}
-	for n, values := range f.values {
-		v[n] = values
-	}
+	maps.Copy(v, f.values)
 	if v.Del(name); value != "" {
 		v.Set(name, value)
 	}
@@ -110,7 +108,7 @@ func (f *filter) command(flags string) string {
 	parts := []string{"bizra log"}
 	for _, name := range filterNames() {
 		if v := f.values.Get(name); v != "" {
-			parts = append(parts, "--"+name+" "+quoted(v))
+			parts = append(parts, "--"+name+" "+words.Shell(v))
 		}
 	}
 	parts = append(parts, fmt.Sprintf("-n %d", rowsMax))
@@ -118,14 +116,4 @@ func (f *filter) command(flags string) string {
 		parts = append(parts, flags)
 	}
 	return strings.Join(parts, " ")
-}
-
-var shellPlain = regexp.MustCompile(`^[A-Za-z0-9_.:/@-]*$`)
-
-// quoted quotes a value for a shell if necessary.
-func quoted(v string) string {
-	if shellPlain.MatchString(v) {
-		return v
-	}
-	return "'" + strings.ReplaceAll(v, "'", `'\''`) + "'"
 }

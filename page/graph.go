@@ -62,7 +62,7 @@ func (h *Handler) graph(q *request, c *client.Call, f *filter) (*graph, error) {
 	slices.SortFunc(calls, func(a, b client.Call) int { return cmp.Compare(a.Number, b.Number) })
 	g := &graph{Height: graphRow * len(calls)}
 	if before.Next != 0 || after.Next != 0 {
-		g.Earlier = (&filter{values: map[string][]string{}}).with("/activity", "session", c.Session)
+		g.Earlier = new(filter).with("/activity", "session", c.Session)
 	}
 	places := arrange(calls, h.parents(q, c.Session))
 	var lines strings.Builder
@@ -75,7 +75,7 @@ func (h *Handler) graph(q *request, c *client.Call, f *filter) (*graph, error) {
 		case before.Next != 0 || i > 0 || at.lane > 0: // it follows a call that is not shown
 			writeLine(&lines, graphLeft, 0, x, y)
 		}
-		g.Points = append(g.Points, point{x, y, pointClass(is)})
+		g.Points = append(g.Points, point{x, y, cmp.Or(decisionClass(is.Decision), "done")})
 		s := step{Text: cmp.Or(is.Command, effectOf(is), is.Tool), Link: f.with("/activity/"+is.ID, "", ""), Time: q.clock(is.At), Here: is.ID == c.ID}
 		switch {
 		case is.Decision == client.CallStopped:
@@ -102,16 +102,6 @@ func effectOf(c *client.Call) string {
 	return words.Effect(*c.Main)
 }
 
-func pointClass(c *client.Call) string {
-	switch c.Decision {
-	case client.CallStopped:
-		return "stop"
-	case client.CallWaiting:
-		return "wait"
-	}
-	return "done"
-}
-
 // writeLine draws a vertical line. If the lane changes, the line bends in the last row.
 func writeLine(path *strings.Builder, fromX, fromY, x, y int) {
 	if fromX == x {
@@ -132,7 +122,7 @@ func arrange(calls []client.Call, parents map[int64]int64) []drawn {
 	goesOn := map[int]bool{}
 	for i := range calls {
 		c := &calls[i]
-		at := drawn{ran: c.Decision != client.CallStopped && c.Decision != client.CallWaiting, after: last}
+		at := drawn{ran: decisionClass(c.Decision) == "", after: last}
 		if row, found := helper[c.Subagent]; found && c.Subagent != "" {
 			at.after = row
 		}

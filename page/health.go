@@ -3,9 +3,7 @@ package page
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -71,7 +69,7 @@ func (h *Handler) health(q *request) (*content, error) {
 }
 
 // confirmation says how new calls are confirmed.
-func (s *standing) confirmation() string {
+func (s *regionView) confirmation() string {
 	a, all := s.Attestation, len(s.Regions)+1
 	switch {
 	case s.Role != client.RoleVoter:
@@ -84,7 +82,7 @@ func (s *standing) confirmation() string {
 	return fmt.Sprintf("New calls of region %s are being confirmed. They need %d of %d regions.", s.Region, a.Needed+1, all)
 }
 
-func (s *standing) ownRow() regionRow {
+func (s *regionView) ownRow() regionRow {
 	r := regionRow{Name: s.Region, State: cell{Note: "Works; you are here"}, Leader: cell{Text: "unknown"}, Behind: cell{Text: "up to date"}}
 	voters, silent := 0, 0
 	for _, v := range s.Voters {
@@ -103,11 +101,9 @@ func (s *standing) ownRow() regionRow {
 	}
 	r.machines(voters-silent, voters)
 	all := len(s.Regions) + 1
-	switch missing := len(s.Attestation.Missing); {
-	case missing > 0:
-		r.Confirmed = cell{Text: fmt.Sprintf("by %d of %d regions", all-missing, all), Note: "missing: " + strings.Join(s.Attestation.Missing, ", ")}
-	default:
-		r.Confirmed = cell{Text: fmt.Sprintf("by %d of %d regions", all, all)}
+	r.Confirmed.Text = fmt.Sprintf("by %d of %d regions", all-len(s.Attestation.Missing), all)
+	if len(s.Attestation.Missing) > 0 {
+		r.Confirmed.Note = "missing: " + strings.Join(s.Attestation.Missing, ", ")
 	}
 	return r
 }
@@ -116,7 +112,7 @@ func (r *regionRow) machines(up, all int) {
 	r.Up, r.Down, r.Machines = max(up, 0), max(all-up, 0), fmt.Sprintf("%d of %d", up, all)
 }
 
-func (s *standing) otherRow(o *client.RegionStatus) regionRow {
+func (s *regionView) otherRow(o *client.RegionStatus) regionRow {
 	r := regionRow{Name: o.Region, State: cell{Note: "Works"}, Leader: cell{Text: "not shared"}, Behind: cell{Text: "up to date"}, Machines: "not shared"}
 	if i := slices.IndexFunc(s.peers.Regions, func(p client.RegionPeers) bool { return p.Region == o.Region }); i >= 0 {
 		p := s.peers.Regions[i]
@@ -143,7 +139,7 @@ func (s *standing) otherRow(o *client.RegionStatus) regionRow {
 	return r
 }
 
-func (s *standing) machineRow(v *client.VoterStatus) machineRow {
+func (s *regionView) machineRow(v *client.VoterStatus) machineRow {
 	m := machineRow{Name: cmp.Or(v.Name, "unknown"), Does: cell{Text: "follows"}, Disk: cell{Text: "not known"}, Clock: cell{Text: "not known"}, Record: cell{Text: "up to date"}}
 	self := v.NodeKey == s.NodeKey
 	free := v.FreeBytes
@@ -181,48 +177,35 @@ func (s *standing) machineRow(v *client.VoterStatus) machineRow {
 	return m
 }
 
-// isClosed reports whether a region refused to show its calls to this user.
-func isClosed(err error) bool {
-	p, ok := errors.AsType[*client.Problem](err)
-	return ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden)
-}
-
-// standing is the status of the region and its peers, as a node reports it. If the node does not answer, it contains only an error.
-type standing struct {
+// regionView is the status of the region and its peers, as a node reports it. If the node does not answer, it contains only an error.
+type regionView struct {
 	*client.Status
 	peers *client.Peers
 	err   error
 	at    time.Time
 }
 
-func (s *standing) place() string {
-	if s.err != nil {
-		return ""
-	}
-	return s.Region
-}
-
 const (
-	standingFor = time.Second     // many open tabs cause only one request
-	lookWithin  = 4 * time.Second // after this, the page says that the node does not answer
+	statusValidFor = time.Second     // many open tabs cause only one request
+	statusWithin   = 4 * time.Second // after this, the page says that the node does not answer
 )
 
-// lookout gets the status of the region, at most once a second.
-type lookout struct {
+// statusCache gets the status of the region, at most once a second.
+type statusCache struct {
 	region *client.Client
 	mu     sync.Mutex // held during a request
-	last   *standing
+	last   *regionView
 }
 
-func (l *lookout) look(ctx context.Context) *standing {
+func (l *statusCache) get(ctx context.Context) *regionView {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.last != nil && time.Since(l.last.at) < standingFor {
+	if l.last != nil && time.Since(l.last.at) < statusValidFor {
 		return l.last
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookWithin) // other requests use the result too
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), statusWithin) // other requests use the result too
 	defer cancel()
-	s := &standing{}
+	s := &regionView{}
 	if s.Status, s.err = l.region.Status(ctx); s.err == nil {
 		s.peers, s.err = l.region.Peers(ctx)
 	}

@@ -9,12 +9,12 @@ package page
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"embed"
 	"encoding/hex"
 	"errors"
-	"fmt"
 	"html/template"
 	"io/fs"
 	"log/slog"
@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/words"
 )
 
 //go:embed templates static
@@ -67,7 +68,7 @@ type Handler struct {
 	safe    http.Handler // mux with protection against cross-site requests
 	pages   map[string]*template.Template
 	version string // of the static files
-	region  lookout
+	region  statusCache
 	tries   tries
 }
 
@@ -84,10 +85,8 @@ func New(cfg Config) (*Handler, error) {
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
-	h := &Handler{cfg: cfg, mux: http.NewServeMux(), pages: map[string]*template.Template{}, region: lookout{region: cfg.Region}}
-	if err := h.load(); err != nil {
-		return nil, fmt.Errorf("page: %w", err)
-	}
+	h := &Handler{cfg: cfg, mux: http.NewServeMux(), pages: map[string]*template.Template{}, region: statusCache{region: cfg.Region}}
+	h.load()
 	for pattern, v := range map[string]view{
 		"GET /{$}":            h.activity,
 		"GET /activity":       h.activity,
@@ -107,40 +106,20 @@ func New(cfg Config) (*Handler, error) {
 	return h, nil
 }
 
-// load parses the templates. Each page has its own template and all shared ones.
-func (h *Handler) load() error {
+// load parses the templates. Each page has its own template and all shared ones. The files are part of the program, so an error is a bug.
+func (h *Handler) load() {
 	sum := sha256.New()
-	err := fs.WalkDir(files, "static", func(name string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		text, err := files.ReadFile(name)
-		_, _ = sum.Write(text) // never fails
-		return err
-	})
-	if err != nil {
-		return err
+	static, _ := fs.Glob(files, "static/*")
+	for _, name := range static {
+		text, _ := files.ReadFile(name)
+		sum.Write(text)
 	}
 	h.version = hex.EncodeToString(sum.Sum(nil)[:6])
-	shared, err := template.New("").Funcs(template.FuncMap{"prose": prose}).ParseFS(files, "templates/shared/*.html")
-	if err != nil {
-		return err
-	}
-	own, err := fs.Glob(files, "templates/*.html")
-	if err != nil {
-		return err
-	}
+	own, _ := fs.Glob(files, "templates/*.html")
+	shared := template.Must(template.New("").Funcs(template.FuncMap{"prose": prose}).ParseFS(files, "templates/shared/*.html"))
 	for _, file := range own {
-		t, err := shared.Clone()
-		if err == nil {
-			t, err = t.ParseFS(files, file)
-		}
-		if err != nil {
-			return err
-		}
-		h.pages[strings.TrimSuffix(path.Base(file), ".html")] = t
+		h.pages[strings.TrimSuffix(path.Base(file), ".html")] = template.Must(template.Must(shared.Clone()).ParseFS(files, file))
 	}
-	return nil
 }
 
 // contentPolicy forbids content from other origins, inline scripts, and frames that contain the page.
@@ -178,9 +157,9 @@ type request struct {
 	*http.Request
 	logFlags string // options for `bizra log`
 	calls    Calls
-	token    string    // for the region's texts
-	now      time.Time // in the user's time zone
-	state    *standing // of the region
+	token    string      // for the region's texts
+	now      time.Time   // in the user's time zone
+	state    *regionView // of the region
 }
 
 // frame is the data of the shared templates around the content.
@@ -197,12 +176,12 @@ type frame struct {
 func (f *frame) Urgent() bool { return len(f.Problems) > 0 && f.Problems[0].When == now }
 
 func (h *Handler) newRequest(r *http.Request) (*request, error) {
-	q := &request{Request: r, calls: h.cfg.Calls, logFlags: h.cfg.LogFlags, now: time.Now().In(zoneOf(r)), state: h.region.look(r.Context())}
+	q := &request{Request: r, calls: h.cfg.Calls, logFlags: h.cfg.LogFlags, now: time.Now().In(zoneOf(r)), state: h.region.get(r.Context())}
 	if q.calls != nil {
 		return q, nil
 	}
 	if q.logFlags == "" {
-		q.logFlags = "--node " + quoted(addressOf(r))
+		q.logFlags = "--node " + words.Shell(addressOf(r))
 	}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") {
@@ -216,11 +195,6 @@ func (h *Handler) newRequest(r *http.Request) (*request, error) {
 	}
 	q.calls, q.token = h.cfg.Region.Calls(token), token
 	return q, nil
-}
-
-// addCommands adds the commands that the region has as texts.
-func (h *Handler) addCommands(q *request, calls []client.Call) {
-	h.cfg.Region.AddCommands(q.Context(), calls, q.token)
 }
 
 // addressOf returns the node's address as the browser uses it.
@@ -264,26 +238,21 @@ func (h *Handler) render(r *http.Request, v view) (text []byte, status int) {
 	if err != nil {
 		c = h.failed(r, err)
 	}
-	return h.write(r, q, c)
-}
-
-func (h *Handler) write(r *http.Request, q *request, c *content) (text []byte, status int) {
 	f := &frame{Page: c.page, Title: c.title, Version: h.version, Data: c.data}
 	f.SignedIn = h.cfg.SignedIn != nil && h.cfg.SignedIn(r)
 	if q != nil {
 		_, offset := q.now.Zone()
 		f.Offset, f.Problems, f.Waiting = offset/60, h.problems(q), h.waitingCount(q)
-		f.Place = q.state.place()
+		if q.state.err == nil {
+			f.Place = q.state.Region
+		}
 	}
 	var b bytes.Buffer
 	if err := h.pages[c.page].ExecuteTemplate(&b, "page", f); err != nil {
 		h.cfg.Log.Error("a page could not be written", "path", r.URL.Path, "error", err)
 		return []byte("This page could not be written. The program's log has the cause.\n"), http.StatusInternalServerError
 	}
-	if status = c.status; status == 0 {
-		status = http.StatusOK
-	}
-	return visible(b.Bytes()), status
+	return visible(b.Bytes()), cmp.Or(c.status, http.StatusOK)
 }
 
 var errNoPage = errors.New("there is no such page")
@@ -294,24 +263,21 @@ type failedPage struct {
 	Address    string
 }
 
-func problemOf(err error) (*client.Problem, bool) { return errors.AsType[*client.Problem](err) }
-
 func (h *Handler) failed(r *http.Request, err error) *content {
 	p := &failedPage{}
 	c := &content{page: "failed", title: "Not shown", data: p}
 	_, filtered := errors.AsType[filterError](err)
-	if refused, is := problemOf(err); is && refused.Status == http.StatusBadRequest {
-		filtered = true
-	}
+	refusal := new(client.Problem)
+	errors.As(err, &refusal)
 	switch {
-	case isClosed(err):
+	case refusal.Status == http.StatusUnauthorized || refusal.Status == http.StatusForbidden:
 		c.status = http.StatusForbidden
 		p.Lead, p.Closed, p.Address = "Only holders of a reader key can see the calls.", true, addressOf(r)
 	case errors.Is(err, errNoPage):
 		c.status, p.Lead, p.Text = http.StatusNotFound, "There is no such page.", "The menu lists all pages."
 	case errors.Is(err, client.ErrNotFound):
 		c.status, p.Lead, p.Text = http.StatusNotFound, "There is no such call.", "It may be on the record of another region or machine."
-	case filtered:
+	case filtered || refusal.Status == http.StatusBadRequest:
 		c.status, p.Lead, p.Text = http.StatusBadRequest, "This address selects no calls.", capital(reasonOf(err))
 	default:
 		h.cfg.Log.Warn("a page could not be made", "path", r.URL.Path, "error", err)

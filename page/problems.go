@@ -1,6 +1,7 @@
 package page
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -42,9 +43,9 @@ func (h *Handler) problems(q *request) []Problem {
 }
 
 // Problems lists everything in a region that needs a person, the most urgent first.
-func Problems(s *client.Status) []Problem { return (&standing{Status: s, at: time.Now()}).problems() }
+func Problems(s *client.Status) []Problem { return (&regionView{Status: s, at: time.Now()}).problems() }
 
-func (s *standing) problems() []Problem {
+func (s *regionView) problems() []Problem {
 	if s.Removed {
 		return []Problem{{now, s.Node + " is no longer a voter of region " + s.Region, "An operator removed it, and it receives no more records.", "Stop it, and destroy its disk, which has the region’s keys."}}
 	}
@@ -57,14 +58,14 @@ func urgency(p Problem) int { return slices.Index([]string{now, today, thisWeek}
 
 func reasonOf(err error) string {
 	text := err.Error()
-	if p, ok := problemOf(err); ok && p.Detail != "" {
+	if p, ok := errors.AsType[*client.Problem](err); ok && p.Detail != "" {
 		text = p.Detail
 	}
 	return strings.TrimSuffix(text, ".") + "."
 }
 
 // ownProblems returns problems of the whole region and of the node that answers.
-func (s *standing) ownProblems() (list []Problem) {
+func (s *regionView) ownProblems() (list []Problem) {
 	add := func(when, title, text, do string) { list = append(list, Problem{when, title, text, do}) }
 	if s.Role == client.RoleVoter && s.Raft.Leader == "" {
 		add(now, "No machine leads region "+s.Region, "The region records nothing until most of its machines answer. Agents are still guarded, and their records wait.", "Start the machines that are down.")
@@ -89,7 +90,7 @@ func (s *standing) ownProblems() (list []Problem) {
 }
 
 // machineProblems returns problems of the region's voters.
-func (s *standing) machineProblems() (list []Problem) {
+func (s *regionView) machineProblems() (list []Problem) {
 	var silent []string
 	voters := 0
 	for _, v := range s.Voters {
@@ -127,7 +128,7 @@ func offset(d time.Duration) string {
 }
 
 // federationProblems returns problems of other regions.
-func (s *standing) federationProblems() (list []Problem) {
+func (s *regionView) federationProblems() (list []Problem) {
 	add := func(when, title, text, do string) { list = append(list, Problem{when, title, text, do}) }
 	if s.Document.EndedBy > 0 {
 		add(now, "Region "+s.Region+" is no longer a part of the federation", "The other regions have removed or replaced it, and no longer confirm its calls.", "Ask their operators. If a new region took its place, use its machines.")
@@ -169,7 +170,7 @@ func (s *standing) federationProblems() (list []Problem) {
 }
 
 // quiet reports whether a region is not connected and has sent nothing recently.
-func (s *standing) quiet(r *client.RegionStatus) bool {
+func (s *regionView) quiet(r *client.RegionStatus) bool {
 	for _, text := range []string{r.Heard, s.Started} { // a node that has just started may not have received anything yet
 		if at, err := time.Parse(time.RFC3339, text); err == nil && s.at.Sub(at) <= silentAfter {
 			return false

@@ -2,12 +2,12 @@ package page
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"net/http"
 	"time"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/periodic"
 )
 
 const (
@@ -32,7 +32,7 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
 	err := send(fmt.Appendf(nil, "retry: %d\n\n", retryMillis))
 	var sent []byte
 	next, beat := lookEvery, time.Now()
-	for err == nil && pause(r.Context(), next) {
+	for err == nil && periodic.Sleep(r.Context(), next) == nil {
 		began := time.Now()
 		text, status := h.render(r, v)
 		next = min(max(lookEvery, restTimes*time.Since(began)), client.EventBeat)
@@ -50,16 +50,4 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
 func eventOf(text []byte) []byte {
 	lines := bytes.ReplaceAll(bytes.TrimSpace(text), []byte("\n"), []byte("\ndata: "))
 	return fmt.Appendf(nil, "data: %s\n\n", lines)
-}
-
-// pause waits for d. It returns false if the context ended.
-func pause(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -25,10 +25,7 @@ func Read(ctx context.Context, x *activity.Index, h *hook.Home) error {
 	for lines := linesAtATime; lines == linesAtATime; {
 		lines = 0
 		err := x.Write(ctx, func(w *activity.Writer) error {
-			from, err := w.Place(place)
-			if err != nil {
-				return err
-			}
+			from := w.Place(place)
 			next, err := h.ReadLog(from, linesAtATime, func(r *hook.Record) error {
 				lines++
 				return add(w, h, host, r)
@@ -48,23 +45,21 @@ func Read(ctx context.Context, x *activity.Index, h *hook.Home) error {
 func add(w *activity.Writer, h *hook.Home, host string, r *hook.Record) error {
 	if r.At != "" {
 		at, err := time.Parse(time.RFC3339, r.At)
-		if err != nil {
-			return nil //nolint:nilerr // another program wrote the line
+		if err != nil || w.FindRecord(r.ID) != nil {
+			return nil //nolint:nilerr // another program wrote the line, or the file is read again after a change
 		}
-		if _, known, err := w.FindRecord(r.ID); known || err != nil {
-			return err // somebody changed the file, so it is read again
-		}
-		row := &activity.Row{Record: r.ID, Awaits: r.Awaits, Call: client.Call{At: r.At, AgentID: h.Config.Name + "." + r.Agent, Agent: r.Agent, Subagent: r.SubagentType, Person: h.Config.Person,
-			Host: host, Effects: append([]effect.Effect{}, r.Effects...), Main: r.Main}}
+		// Only the first line is in the proof, so later lines cannot change these fields.
+		row := &activity.Row{Record: r.ID, Awaits: r.Awaits, Call: client.Call{
+			At: r.At, AgentID: h.Config.Name + "." + r.Agent, Agent: r.Agent, Subagent: r.SubagentType, Person: h.Config.Person, Host: host,
+			Folder: r.Folder, Project: r.Project, Tool: r.Tool, Command: r.Command, Effects: r.Effects, Main: r.Main, Rule: r.Rule, Message: r.Message, Part: r.Part}}
 		if r.Approval != hook.ApprovalClick {
 			row.Used = r.Approval
 		}
-		describe(&row.Call, r)
 		apply(&row.Call, r)
 		if err := w.Add(at, row); err != nil {
 			return err
 		}
-		return join(w, row.Number, r)
+		return join(w, row, r)
 	}
 	change := func(row *activity.Row) { apply(&row.Call, r) }
 	if r.Awaits != "" && r.Approval != "" {
@@ -74,47 +69,27 @@ func add(w *activity.Writer, h *hook.Home, host string, r *hook.Record) error {
 		return w.Answer("", r.Awaits, change)
 	}
 	r.Decision, r.Observed = "", false // only the first line, which is in the proof, says these
-	number, found, err := w.FindRecord(r.ID)
-	if err != nil || !found {
+	row := w.FindRecord(r.ID)
+	if err := w.Change(row, change); err != nil || row == nil {
 		return err
 	}
-	if err := w.Change(number, change); err != nil {
-		return err
-	}
-	return join(w, number, r)
+	return join(w, row, r)
 }
 
 // join connects a call with its ledger entry if the line has it.
-func join(w *activity.Writer, number int64, r *hook.Record) error {
+func join(w *activity.Writer, row *activity.Row, r *hook.Record) error {
 	for _, p := range r.Proofs {
 		if p.Index != nil && (p.To == "computing" || p.To == "suspended") {
-			return w.Join(number, *p.Index, p.Digest, p.Session)
+			return w.Join(row, *p.Index, p.Digest, p.Session)
 		}
 	}
 	return nil
 }
 
-// describe adds what only the first line of a call may say, because only that is in the proof.
-func describe(c *client.Call, r *hook.Record) {
-	c.Folder, c.Project, c.Tool, c.Command, c.Rule, c.Message, c.Part = r.Folder, r.Project, r.Tool, r.Command, r.Rule, r.Message, r.Part
-}
-
 // apply adds what a log line says about the decision and the result.
 func apply(c *client.Call, r *hook.Record) {
-	set := func(to *string, text string) {
-		if text != "" {
-			*to = text
-		}
-	}
-	set(&c.Approve, r.Waiting)
-	set(&c.Result, r.Result)
-	set(&c.Decision, decision(c, r))
-	if r.Error != "" && c.Message == "" {
-		c.Message = r.Error
-	}
-	if r.Millis != 0 {
-		c.TookMillis = r.Millis
-	}
+	c.Approve, c.Result, c.TookMillis = cmp.Or(r.Waiting, c.Approve), cmp.Or(r.Result, c.Result), cmp.Or(r.Millis, c.TookMillis)
+	c.Decision, c.Message = cmp.Or(decision(c, r), c.Decision), cmp.Or(c.Message, r.Error)
 	if r.Approval != "" && c.Approver == "" {
 		c.Approver, c.ApprovedBy = cmp.Or(r.Approver, client.ApprovalSigned), r.ApprovedBy // the ledger has the signer too
 		if r.Approval == hook.ApprovalClick {

@@ -348,11 +348,7 @@ func TestLateAndChangedCalls(t *testing.T) {
 	x, r := newIndex(t), newReceiver(t)
 	decide := func(entry int64, decision string) {
 		err := x.Write(t.Context(), func(w *activity.Writer) error {
-			n, found, err := w.FindProof(entry, "d")
-			if err != nil || !found {
-				return fmt.Errorf("entry %d: found %v, %w", entry, found, err)
-			}
-			return w.Change(n, func(row *activity.Row) { row.Decision = decision })
+			return w.Change(w.FindProof(entry, "d"), func(row *activity.Row) { row.Decision = decision })
 		})
 		if err != nil {
 			t.Error(err)
@@ -413,9 +409,9 @@ func TestRecord(t *testing.T) {
 func TestReceiverOf(t *testing.T) {
 	variables := map[string]string{"OTEL_EXPORTER_OTLP_LOGS_ENDPOINT": "https://a.example/otlp", "OTEL_EXPORTER_OTLP_HEADERS": "authorization=Bearer%20s3cret, x-team = a"}
 	r := ReceiverOf(Logs, "", func(name string) string { return variables[name] })
-	h, err := r.header()
-	if address, err2 := r.address(logsPath); err != nil || err2 != nil || address != "https://a.example/otlp" || h.Get("Authorization") != "Bearer s3cret" || h.Get("X-Team") != "a" {
-		t.Errorf("the environment gives %s with %v: %v, %v", address, h, err, err2)
+	s, err := newSender(r, logsPath, "test")
+	if err != nil || s.address != "https://a.example/otlp" || s.headers.Get("Authorization") != "Bearer s3cret" || s.headers.Get("X-Team") != "a" {
+		t.Errorf("the environment gives %+v, %v", s, err)
 	}
 	if r := ReceiverOf(Logs, "http://b.example:4318", func(name string) string { return variables[name] }); r.URL != "http://b.example:4318" || r.Headers == "" {
 		t.Errorf("a URL with the environment gives %+v", r)

@@ -50,22 +50,8 @@ func ReceiverOf(kind, address string, getenv func(string) string) Receiver {
 
 // Validate returns an error if the receiver is not valid.
 func (r Receiver) Validate() error {
-	_, err := r.address(logsPath)
-	if err == nil {
-		_, err = r.header()
-	}
+	_, err := newSender(r, logsPath, "")
 	return err
-}
-
-func (r Receiver) address(path string) (string, error) {
-	u, err := url.Parse(r.URL)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return "", errors.New("the receiver must be a URL such as https://collector:4318")
-	}
-	if u.Path == "" || u.Path == "/" {
-		u.Path = path
-	}
-	return u.String(), nil
 }
 
 // header parses the headers. Its errors contain no values, because one may be a token.
@@ -85,14 +71,6 @@ func (r Receiver) header() (http.Header, error) {
 	return h, nil
 }
 
-func newClient() *http.Client {
-	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:errcheck // it always has this type
-	transport.MaxIdleConns = 1
-	return &http.Client{Transport: transport, Timeout: requestWithin,
-		// A redirect could send the headers, and so a token, to another host.
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-}
-
 // errRefused indicates that the receiver refuses these records, and would refuse them again.
 var errRefused = errors.New("the receiver refuses records")
 
@@ -110,9 +88,12 @@ type sender struct {
 
 // newSender returns a sender. path is used if the receiver's URL has none.
 func newSender(r Receiver, path, version string) (*sender, error) {
-	address, err := r.address(path)
-	if err != nil {
-		return nil, err
+	u, err := url.Parse(r.URL)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+		return nil, errors.New("the receiver must be a URL such as https://collector:4318")
+	}
+	if u.Path == "" || u.Path == "/" {
+		u.Path = path
 	}
 	headers, err := r.header()
 	if err != nil {
@@ -121,16 +102,23 @@ func newSender(r Receiver, path, version string) (*sender, error) {
 	headers.Set("Content-Type", mediaProtobuf)
 	headers.Set("Content-Encoding", "gzip")
 	headers.Set("User-Agent", "bizra/"+version)
-	return &sender{newClient(), address, headers}, nil
+	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:errcheck // it always has this type
+	transport.MaxIdleConns = 1
+	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect could send a token to another host
+	return &sender{&http.Client{Transport: transport, Timeout: requestWithin, CheckRedirect: noRedirect}, u.String(), headers}, nil
 }
 
 // send sends one request and returns the response. The error matches errRefused, or is a [*busyError].
 func (s *sender) send(ctx context.Context, m proto.Message) (answer []byte, err error) {
-	body, err := encode(m)
+	text, err := proto.Marshal(m)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("encode the records: %w", err)
 	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.address, bytes.NewReader(body))
+	var body bytes.Buffer
+	z := gzip.NewWriter(&body)
+	_, _ = z.Write(text) // writing to a buffer never fails
+	_ = z.Close()
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.address, &body)
 	if err != nil {
 		return nil, err
 	}
@@ -190,16 +178,4 @@ func retryAfterOf(text string, now time.Time) time.Duration {
 		wait = at.Sub(now)
 	}
 	return min(max(wait, 0), retryAfterMax)
-}
-
-func encode(m proto.Message) ([]byte, error) {
-	text, err := proto.Marshal(m)
-	if err != nil {
-		return nil, fmt.Errorf("encode log records: %w", err)
-	}
-	var b bytes.Buffer
-	z := gzip.NewWriter(&b)
-	_, err = z.Write(text)
-	err = errors.Join(err, z.Close())
-	return b.Bytes(), err
 }

@@ -90,11 +90,8 @@ func nanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }
 // uidOf returns an id for the present state of a call. It is the same each time this state is sent.
 func uidOf(c *client.Call, region string) string {
 	state := *c
-	state.Number = 0 // it may change when the index is rebuilt
-	text, err := json.Marshal(state)
-	if err != nil {
-		return "" // cannot happen, because the call was read from JSON
-	}
+	state.Number = 0               // it may change when the index is rebuilt
+	text, _ := json.Marshal(state) // the call was read from JSON
 	sum := sha256.Sum256(append([]byte(region+"\n"), text...))
 	return hex.EncodeToString(sum[:16])
 }

@@ -39,13 +39,6 @@ type Config struct {
 	Progress func(done, total int64)
 }
 
-func (c Config) validate() error {
-	if c.Source == nil || c.Store == nil {
-		return errors.New("audit: Source and Store must be set")
-	}
-	return nil
-}
-
 // Certified is a valid certificate.
 type Certified struct {
 	Checkpoint checkpoint.Checkpoint
@@ -82,8 +75,8 @@ type audit struct {
 
 // Run audits the ledger up to the newest certificate. The report says how far it got, even if there is an error.
 func Run(ctx context.Context, cfg Config) (report Report, err error) {
-	if err := cfg.validate(); err != nil {
-		return Report{}, err
+	if cfg.Source == nil || cfg.Store == nil {
+		return Report{}, errors.New("audit: Source and Store must be set")
 	}
 	if cfg.Progress == nil {
 		cfg.Progress = func(int64, int64) {}
@@ -220,8 +213,8 @@ func (a *audit) run(ctx context.Context) error {
 	if a.after == a.tree.N {
 		return a.again()
 	}
-	r := read(ctx, a.cfg.Source, a.cfg.Token, a.tree, a.machine.Size())
-	defer r.close()
+	bundles, stop := readAhead(ctx, a.cfg.Source, a.cfg.Token, a.tree, a.machine.Size())
+	defer stop()
 	var left bundle
 	for a.after < a.tree.N {
 		note, size, err := a.next(ctx)
@@ -233,8 +226,7 @@ func (a *audit) run(ctx context.Context) error {
 				return fmt.Errorf("audit: interrupted: %w", context.Cause(ctx))
 			}
 			if len(left.entries) == 0 {
-				// The channel closes early only after an error or when the context ends.
-				if left = <-r.bundles; left.err != nil {
+				if left = <-bundles; left.err != nil {
 					return left.err
 				}
 				continue

@@ -1,9 +1,12 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"slices"
 	"sync"
 
 	"filippo.io/torchwood"
@@ -25,19 +28,15 @@ type bundle struct {
 	err     error // why there are no more entries
 }
 
-type reader struct {
-	bundles chan bundle
-	done    sync.WaitGroup
-	cancel  context.CancelFunc
-}
-
-// read starts a reader at an entry. The caller must close it.
-func read(ctx context.Context, source Source, token string, tree tlog.Tree, from int64) *reader {
+// readAhead reads the bundles of a tree from an entry on. The channel closes early only after an error or when the context ends.
+// The caller must call stop.
+func readAhead(ctx context.Context, source Source, token string, tree tlog.Tree, from int64) (_ <-chan bundle, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	r := &reader{bundles: make(chan bundle, bundlesAhead), cancel: cancel}
+	bundles := make(chan bundle, bundlesAhead)
 	tiles := NewTiles(ctx, source, token, tree)
-	r.done.Go(func() {
-		defer close(r.bundles)
+	var reader sync.WaitGroup
+	reader.Go(func() {
+		defer close(bundles)
 		for from < tree.N {
 			b := bundle{first: from}
 			base := from / torchwood.TileWidth * torchwood.TileWidth
@@ -46,7 +45,7 @@ func read(ctx context.Context, source Source, token string, tree tlog.Tree, from
 				b.parse()
 			}
 			select {
-			case r.bundles <- b:
+			case bundles <- b:
 			case <-ctx.Done():
 				return
 			}
@@ -56,12 +55,7 @@ func read(ctx context.Context, source Source, token string, tree tlog.Tree, from
 			from += int64(len(b.entries))
 		}
 	})
-	return r
-}
-
-func (r *reader) close() {
-	r.cancel()
-	r.done.Wait()
+	return bundles, func() { cancel(); reader.Wait() }
 }
 
 // Tiles reads the tiles of a ledger and checks them against the root of its tree. Errors are those of the source, or wrap [ErrNotValid].
@@ -115,6 +109,39 @@ func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error)
 		}
 	}
 	return data, entries, nil
+}
+
+// Entry is an entry of the ledger with its text.
+type Entry struct {
+	*fsm.Entry
+	Text []byte
+}
+
+// Backward returns the entries, newest first. An error is the last element.
+func (t *Tiles) Backward() iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		for number := (t.tree.N+torchwood.TileWidth-1)/torchwood.TileWidth - 1; number >= 0; number-- {
+			_, texts, err := t.Entries(number)
+			if err = cmp.Or(err, context.Cause(t.ctx)); err != nil {
+				yield(Entry{}, err)
+				return
+			}
+			for _, text := range slices.Backward(texts) {
+				if e, err := ParseEntry(text); !yield(Entry{e, text}, err) || err != nil {
+					return
+				}
+			}
+		}
+	}
+}
+
+// ParseEntry is [fsm.ParseEntry] with an error that wraps [ErrNotValid].
+func ParseEntry(text []byte) (*fsm.Entry, error) {
+	e, err := fsm.ParseEntry(text)
+	if err != nil {
+		return nil, notValid("%w", err)
+	}
+	return e, nil
 }
 
 // Include returns the inclusion path of an entry.

@@ -18,7 +18,6 @@ import (
 type chain struct {
 	ctx      context.Context
 	source   *mirror
-	region   string
 	trusted  *federation.Document // the caller's; nil: none
 	passed   bool                 // the ledger has had the trusted document in force
 	document *federation.Document // in force; nil before the first entry
@@ -47,9 +46,6 @@ func (c *chain) load(digest [32]byte) (*federation.Document, error) {
 	text, err := c.text(digest)
 	if err != nil {
 		return nil, err
-	}
-	if c.texts == nil {
-		c.texts = map[[32]byte][]byte{}
 	}
 	c.texts[digest] = text
 	return federation.Parse(text)

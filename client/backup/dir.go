@@ -61,11 +61,11 @@ func (d Dir) read(names ...string) ([]byte, error) {
 	return text, nil
 }
 
-// newest returns the checkpoint in the newest certificate, nil if there is none. It checks no signature.
+// newest returns the checkpoint in the newest certificate. It checks no signature. The error matches [client.ErrNotFound] if there is none.
 func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	note, err := d.Checkpoint(ctx)
 	if errors.Is(err, client.ErrNotFound) {
-		return nil, nil
+		return nil, fmt.Errorf("%w: %s has no finished backup: its file %s is missing", client.ErrNotFound, string(d), checkpointName)
 	}
 	if err != nil {
 		return nil, err
@@ -77,18 +77,9 @@ func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	return c, nil
 }
 
-// finished returns the checkpoint in the newest certificate. The error matches [client.ErrNotFound] if there is none.
-func (d Dir) finished(ctx context.Context) (*checkpoint.Checkpoint, error) {
-	c, err := d.newest(ctx)
-	if err == nil && c == nil {
-		err = fmt.Errorf("%w: %s has no finished backup: its file %s is missing", client.ErrNotFound, string(d), checkpointName)
-	}
-	return c, err
-}
-
 // Federation names the federation and the region. The other fields are empty.
 func (d Dir) Federation(ctx context.Context) (*client.Federation, error) {
-	c, err := d.finished(ctx)
+	c, err := d.newest(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +88,7 @@ func (d Dir) Federation(ctx context.Context) (*client.Federation, error) {
 
 // Document returns the federation document that was in force at the end of the backup.
 func (d Dir) Document(ctx context.Context) (*federation.Document, error) {
-	c, err := d.finished(ctx)
+	c, err := d.newest(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -154,8 +145,7 @@ func (d Dir) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) {
 // putTile writes a tile that was checked, unless it is there. A full tile replaces the partial ones.
 func (d Dir) putTile(t tlog.Tile, data []byte) error {
 	path := d.path(filepath.FromSlash(torchwood.TilePath(t)))
-	if there, err := os.ReadFile(path); err != nil || //nolint:gosec // a file of the backup
-		!bytes.Equal(there, data) {
+	if there, err := d.read(torchwood.TilePath(t)); err != nil || !bytes.Equal(there, data) {
 		if err := put(path, data); err != nil {
 			return err
 		}
@@ -309,28 +299,18 @@ func (d Dir) addCertificate(c client.Certificate) error {
 // Bundle returns the bundle of a proof under the newest certificate. id is the digest of the proof's envelope or its envelope_id. It reads
 // the entries from the newest on, because the backup has no index. The error matches [client.ErrNotFound] if no entry has the proof.
 func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
-	c, err := d.finished(ctx)
+	c, err := d.newest(ctx)
 	if err != nil {
 		return nil, err
 	}
 	tiles := audit.NewTiles(ctx, d, "", tlog.Tree{N: c.Size, Hash: c.Root})
-	for number := (c.Size - 1) / torchwood.TileWidth; number >= 0 && ctx.Err() == nil; number-- {
-		_, entries, err := tiles.Entries(number)
+	for e, err := range tiles.Backward() {
 		if err != nil {
 			return nil, err
 		}
-		for i, text := range entries {
-			e, err := fsm.ParseEntry(text)
-			if err != nil {
-				return nil, fmt.Errorf("%w: %w", audit.ErrNotValid, err)
-			}
-			if e.Envelope != nil && (e.Envelope.EnvelopeID == id || fmt.Sprintf("%x", e.Envelope.Digest()) == id) {
-				return d.bundle(ctx, tiles, certificate.Included{Data: entries[i], Index: e.Index})
-			}
+		if e.Envelope != nil && (e.Envelope.EnvelopeID == id || fmt.Sprintf("%x", e.Envelope.Digest()) == id) {
+			return d.bundle(ctx, tiles, certificate.Included{Data: e.Text, Index: e.Index})
 		}
-	}
-	if ctx.Err() != nil {
-		return nil, context.Cause(ctx)
 	}
 	return nil, fmt.Errorf("%w: none of the %d entries in %s has proof %s", client.ErrNotFound, c.Size, d, id)
 }

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/periodic"
 )
 
 const (
@@ -114,7 +116,7 @@ func (r *run) begin(ctx context.Context) (err error) {
 		return err
 	}
 	r.report.Federation, r.report.Region = fed.Federation, fed.Region
-	if r.was, err = r.Dir.newest(ctx); err != nil {
+	if r.was, err = r.Dir.newest(ctx); err != nil && !errors.Is(err, client.ErrNotFound) {
 		return err
 	}
 	if r.was != nil && (r.was.Federation() != fed.Federation || r.was.Region() != fed.Region) {
@@ -128,7 +130,7 @@ func (r *run) begin(ctx context.Context) (err error) {
 	}
 	tree := tlog.Tree{N: r.now.Size, Hash: r.now.Root}
 	r.tiles = audit.NewTiles(ctx, r.node, r.Token, tree)
-	r.chain = chain{ctx: ctx, source: r.node, region: fed.Region, trusted: r.Document}
+	r.chain = chain{ctx: ctx, source: r.node, trusted: r.Document, texts: map[[32]byte][]byte{}}
 	if r.was == nil {
 		return r.checkCertificate(false)
 	}
@@ -165,10 +167,8 @@ func (r *run) awaitCertificate(ctx context.Context) error {
 		case time.Now().After(until):
 			return fmt.Errorf("the region has no certificate yet, so its ledger cannot be checked: run `bizra status` to see what is missing: %w", err)
 		}
-		select {
-		case <-time.After(certificatePoll):
-		case <-ctx.Done():
-			return context.Cause(ctx)
+		if err := periodic.Sleep(ctx, certificatePoll); err != nil {
+			return err
 		}
 	}
 }
@@ -193,10 +193,7 @@ func (r *run) continues() error {
 
 // checkCertificate verifies the newest certificate. Before the end of a run, the document that it names may still be unknown.
 func (r *run) checkCertificate(end bool) error {
-	doc := r.chain.document
-	if doc == nil {
-		doc = r.Document
-	}
+	doc := cmp.Or(r.chain.document, r.Document)
 	if !end && (doc == nil || doc.Digest() != r.now.DocumentDigest) {
 		return nil
 	}

@@ -78,21 +78,20 @@ func (r *run) textsFrom() (int64, error) {
 	if r.was == nil || r.All {
 		return 0, nil
 	}
-	number := (r.was.Size - 1) / torchwood.TileWidth
-	for ; number > 0; number-- {
-		_, entries, err := r.readEntries(number)
-		if err != nil {
-			return 0, err
-		}
-		e, err := fsm.ParseEntry(entries[0])
-		if err != nil {
-			return 0, fmt.Errorf("%w: %w", audit.ErrNotValid, err)
-		}
-		if e.TimeMillis < r.was.TimeMillis-textsSettle.Milliseconds() {
-			break
+	for from := (r.was.Size - 1) / torchwood.TileWidth * torchwood.TileWidth; from > 0; from -= torchwood.TileWidth {
+		if e, err := r.entry(from); err != nil || e.TimeMillis < r.was.TimeMillis-textsSettle.Milliseconds() {
+			return from, err
 		}
 	}
-	return number * torchwood.TileWidth, nil
+	return 0, nil
+}
+
+func (r *run) entry(index int64) (*fsm.Entry, error) {
+	_, entries, err := r.readEntries(index / torchwood.TileWidth)
+	if err != nil {
+		return nil, err
+	}
+	return audit.ParseEntry(entries[index%torchwood.TileWidth])
 }
 
 // erasures returns the erasures in the entries from an index on.
@@ -106,9 +105,9 @@ func (r *run) erasures(from int64) (list []fsm.Erasure, err error) {
 			if !bytes.Contains(text, []byte(fsm.ActionTextErase)) {
 				continue
 			}
-			e, err := fsm.ParseEntry(text)
+			e, err := audit.ParseEntry(text)
 			if err != nil {
-				return nil, fmt.Errorf("%w: %w", audit.ErrNotValid, err)
+				return nil, err
 			}
 			if erased, ok := e.Erasure(); ok {
 				list = append(list, erased)
@@ -120,13 +119,9 @@ func (r *run) erasures(from int64) (list []fsm.Erasure, err error) {
 
 // appendText checks a text against its entry, and appends its record to a block.
 func (r *run) appendText(block []byte, t *client.EntryText) ([]byte, error) {
-	_, entries, err := r.readEntries(t.Index / torchwood.TileWidth)
+	e, err := r.entry(t.Index)
 	if err != nil {
 		return nil, err
-	}
-	e, err := fsm.ParseEntry(entries[t.Index%torchwood.TileWidth])
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", audit.ErrNotValid, err)
 	}
 	text := detached.Text{Text: t.Text}
 	belongs := e.Envelope != nil && pci.DecodeHex(text.Salt[:], t.Salt)

@@ -13,8 +13,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/pci"
@@ -83,7 +83,7 @@ func (n *Node) found() error {
 
 // Up starts the node again after Down, at the same address.
 func (n *Node) Up(ctx context.Context) error {
-	cfg := node.Config{Home: filepath.Join(n.dir, "home"), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: n.http, Version: "test"}
+	cfg := node.Config{Home: n.Home(), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: n.http, Version: "test"}
 	cfg.Activity = filepath.Join(cfg.Home, node.FileActivity)
 	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = 100*time.Millisecond, 100*time.Millisecond, 50*time.Millisecond
 	cfg.API.OpenEntries = true
@@ -95,22 +95,13 @@ func (n *Node) Up(ctx context.Context) error {
 	}
 	n.node, n.URL = started, started.HTTPAddress()
 	n.http = n.URL[len("http://"):]
-	c, err := client.New(client.Config{URLs: []string{n.URL}})
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	tick := time.NewTicker(readyPoll)
-	defer tick.Stop()
 	for {
-		s, err := c.Status(ctx)
+		s, err := started.Status()
 		if err == nil && s.Ready {
 			return nil
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return fmt.Errorf("the node is not ready after %v: %+v: %w", readyWithin, s, errors.Join(err, context.Cause(ctx)))
+		if stopped := periodic.Sleep(ctx, readyPoll); stopped != nil {
+			return fmt.Errorf("the node is not ready after %v: %+v: %w", readyWithin, s, errors.Join(err, stopped))
 		}
 	}
 }

@@ -12,13 +12,13 @@ import (
 	"strings"
 	"time"
 
-	"filippo.io/torchwood"
+	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/client/audit"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/hook"
 	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/pci"
 )
 
 const differencesShown = 5
@@ -88,7 +88,7 @@ func markChanged(ctx context.Context, h *hook.Home, calls []client.Call) {
 	}
 }
 
-// proofsOf reads the proofs in a region's ledger, newest first. It believes the node: `bizra audit` checks the ledger itself.
+// proofsOf reads the proofs in a region's ledger, newest first. It trusts the root that the node reports: `bizra audit` checks the ledger itself.
 func proofsOf(ctx context.Context, c *client.Client) iter.Seq2[hook.Entry, error] {
 	return func(yield func(hook.Entry, error) bool) {
 		s, err := c.Status(ctx)
@@ -96,31 +96,14 @@ func proofsOf(ctx context.Context, c *client.Client) iter.Seq2[hook.Entry, error
 			yield(hook.Entry{}, err)
 			return
 		}
-		for number := (s.Ledger.Size - 1) / torchwood.TileWidth; number >= 0; number-- {
-			entries, err := entriesOf(ctx, c, number, s.Ledger.Size)
+		tree := tlog.Tree{N: s.Ledger.Size}
+		pci.DecodeHex(tree.Hash[:], s.Ledger.Root) // with an invalid root, no tile matches
+		for e, err := range audit.NewTiles(ctx, c, os.Getenv("BIZRA_READER_TOKEN"), tree).Backward() {
 			if err != nil {
 				yield(hook.Entry{}, err)
+			} else if e.Envelope != nil && !yield(hook.Entry{At: time.UnixMilli(e.TimeMillis), Data: e.Envelope.Payload.Data}, nil) {
 				return
 			}
-			for i := len(entries) - 1; i >= 0; i-- {
-				if e := entries[i]; e.Envelope != nil && !yield(hook.Entry{At: time.UnixMilli(e.TimeMillis), Data: e.Envelope.Payload.Data}, nil) {
-					return
-				}
-			}
 		}
 	}
-}
-
-func entriesOf(ctx context.Context, c *client.Client, number, size int64) (entries []*fsm.Entry, err error) {
-	data, err := c.Tile(ctx, audit.EntriesTile(number, size), os.Getenv("BIZRA_READER_TOKEN"))
-	for err == nil && len(data) > 0 {
-		var text []byte
-		if text, data, err = torchwood.ReadTileEntry(data); err != nil {
-			break
-		}
-		var e *fsm.Entry
-		e, err = fsm.ParseEntry(text)
-		entries = append(entries, e)
-	}
-	return entries, err
 }

@@ -143,8 +143,7 @@ type submission struct {
 	bar      *progress
 	signer   client.Signer
 	signOnly bool
-	context  *client.Context     // nil until it is known
-	labels   map[string][]string // from the constitution
+	context  *client.Context // nil until it is known
 	heads    map[string]string
 	pending  [][]byte
 	waiting  map[string]bool // sessions with a proof that is not submitted yet
@@ -249,7 +248,7 @@ func (s *submission) envelope(ctx context.Context, item []byte) (envelope []byte
 	if err != nil {
 		return nil, "", err
 	}
-	if p, err = p.DeriveEffects(s.labels); err != nil {
+	if p, err = p.DeriveEffects(known.Labels); err != nil {
 		return nil, "", err
 	}
 	proof, err := client.Complete(p, s.signer, known)
@@ -263,17 +262,11 @@ func (s *submission) envelope(ctx context.Context, item []byte) (envelope []byte
 // because its receipt has the head.
 func (s *submission) known(ctx context.Context, p *client.Payload) (client.Context, error) {
 	if s.context == nil {
-		policy, err := s.region.Policy(ctx)
+		known, err := s.region.Context(ctx)
 		if err != nil {
-			return client.Context{}, err
+			return known, err
 		}
-		if s.labels, err = policy.Labels(); err != nil {
-			return client.Context{}, err
-		}
-		s.context = &client.Context{PolicyHash: policy.PolicyHash, Region: policy.Region}
-		if s.context.PlainIntent, err = policy.ComparesWords(); err != nil {
-			return client.Context{}, err
-		}
+		s.context = &known
 	}
 	known := *s.context
 	if !p.Builds() || p.StateHash != nil {
@@ -406,7 +399,7 @@ func newSubmission(cmd *cobra.Command, signer client.Signer) (*submission, error
 		if err != nil {
 			return nil, err
 		}
-		s.context, s.labels = &client.Context{PolicyHash: d.Constitution.PolicyHash(), PlainIntent: d.Constitution.Composite.Fidelity == constitution.FidelityOfWords}, d.Constitution.Labels
+		s.context = &client.Context{PolicyHash: d.Constitution.PolicyHash(), PlainIntent: d.Constitution.Composite.Fidelity == constitution.FidelityOfWords, Labels: d.Constitution.Labels}
 		if len(d.Regions) == 1 {
 			s.context.Region = d.Regions[0].Name
 		}
