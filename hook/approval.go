@@ -201,10 +201,7 @@ func (h *Home) spend(ctx context.Context, w *Waiting, n *note, r *Record) error 
 	defer cancel()
 	n.Data.Approval = w.Call
 	i := h.unstoredItem(itemApproved, "approved", n.Agent, n.Data.step())
-	d, err := h.newDrainer(true)
-	if err != nil {
-		return err
-	}
+	d := h.newDrainer(true)
 	defer d.region.Close()
 	if err := d.submit(ctx, i); err != nil {
 		return fmt.Errorf("the approval could not be used: %w", err)
@@ -229,10 +226,7 @@ func (h *Home) unstoredItem(kind, purpose, agentID string, step Step) *Item {
 // Introduce registers an agent with the region, which refuses approvals for unknown agents. Usually an agent's first record does that,
 // but the region may have begun a new ledger since.
 func (h *Home) Introduce(ctx context.Context, agentID string) error {
-	d, err := h.newDrainer(true)
-	if err != nil {
-		return err
-	}
+	d := h.newDrainer(true)
 	defer d.region.Close()
 	if _, err := d.region.Agent(ctx, agentID); !errors.Is(err, client.ErrNotFound) {
 		return err

@@ -45,16 +45,13 @@ type drainer struct {
 	done   int     // number of items submitted
 }
 
-func (h *Home) newDrainer(force bool) (*drainer, error) {
-	region, err := client.New(client.Config{URLs: h.Config.Nodes, RetriesMax: max(len(h.Config.Nodes)-1, 2), AttemptTimeout: submitAttempt, UserAgent: "bizra-hook"})
-	if err != nil {
-		return nil, err
-	}
+func (h *Home) newDrainer(force bool) *drainer {
+	region := h.Connect(client.Config{RetriesMax: max(len(h.Config.Nodes)-1, 2), AttemptTimeout: submitAttempt})
 	d := &drainer{Home: h, region: region, force: force}
 	if p, err := h.Policy(); err == nil && p.Region != "" {
 		d.policy = p
 	}
-	return d, nil
+	return d
 }
 
 // outbox submits items until none is left. If some must wait, the error matches [errLater]. The items of an agent that the region does not

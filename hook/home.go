@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/hook/agentcli"
 	"github.com/bizra/bizra/pci"
 )
@@ -98,6 +99,16 @@ func (h *Home) Configure(change func(*Config)) error {
 
 func (h *Home) path(parts ...string) string {
 	return filepath.Join(append([]string{h.Dir}, parts...)...)
+}
+
+// Connect returns a client for the nodes of the configuration. It sets cfg.URLs.
+func (h *Home) Connect(cfg client.Config) *client.Client {
+	cfg.URLs, cfg.UserAgent = h.Config.Nodes, cmp.Or(cfg.UserAgent, "bizra-hook")
+	c, err := client.New(cfg)
+	if err != nil {
+		panic(err) // Open and Configure have checked the URLs
+	}
+	return c
 }
 
 // ApproverPath returns the path of the user's approver key; see package internal/keyfile.

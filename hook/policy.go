@@ -98,10 +98,7 @@ func sourceOfDefault() string {
 
 // Refresh reads the constitution in force from the region and saves a copy for the hooks.
 func (h *Home) Refresh(ctx context.Context) (*Policy, error) {
-	region, err := client.New(client.Config{URLs: h.Config.Nodes, RetriesMax: -1, AttemptTimeout: submitAttempt, Stale: true, UserAgent: "bizra-hook"})
-	if err != nil {
-		return nil, err
-	}
+	region := h.Connect(client.Config{RetriesMax: -1, AttemptTimeout: submitAttempt, Stale: true})
 	defer region.Close()
 	got, err := region.Policy(ctx)
 	if err != nil {

@@ -48,10 +48,7 @@ func (h *Home) drain(ctx context.Context, poll time.Duration, force bool, use fu
 		return err
 	}
 	defer l.Close()
-	d, err := h.newDrainer(force)
-	if err != nil {
-		return err
-	}
+	d := h.newDrainer(force)
 	defer d.region.Close()
 	return use(d)
 }

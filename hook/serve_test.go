@@ -126,10 +126,7 @@ func TestAgentsDoNotWaitForEachOther(t *testing.T) {
 		}
 	}
 	h.Config.Nodes = []string{region(t).URL}
-	d, err := h.newDrainer(false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	d := h.newDrainer(false)
 	defer d.region.Close()
 	if err := d.outbox(t.Context()); !errors.Is(err, errLater) || pauseOf(err) > pauseRefused {
 		t.Errorf("%v, want a pause", err)
@@ -151,10 +148,7 @@ func TestPause(t *testing.T) {
 	if err != nil || time.Until(i.NotBefore) <= 0 || time.Until(i.NotBefore) > pauseUnreachable || i.Problem == "" {
 		t.Fatalf("%+v, %v", i, err)
 	}
-	d, err := h.newDrainer(false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	d := h.newDrainer(false)
 	defer d.region.Close()
 	if err := d.outbox(t.Context()); !errors.Is(err, errLater) || !strings.Contains(err.Error(), "waits another") {
 		t.Errorf("%v, want a pause", err)

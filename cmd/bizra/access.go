@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/api/access"
+	"github.com/bizra/bizra/fsm/federation"
 )
 
 const (
@@ -25,18 +26,22 @@ func addAccessFlags(c *cobra.Command) {
 	c.Flags().String("oidc-secret", "", "file with the client secret")
 	c.Flags().StringArray("oidc-role", nil, "role of people whose login has a claim, as `ROLE=CLAIM=VALUE`, such as reader=groups=developers; may be repeated")
 	c.Flags().String("oidc-callback", "", "URL of /login/callback as browsers see it, if the node is behind a proxy")
-	c.Flags().Int("request-rate", 0, "limit of requests per second for each address and each token; -1: no limit (default: 1000)")
+	restrict(c, "request-rate", c.Flags().Int("request-rate", 0, "limit of requests per second for each address and each token; -1: no limit (default: 1000)"),
+		fmt.Sprintf("it must be from -1 to %d", requestRateMax), between(-1, requestRateMax))
 }
 
 // accessOf reads the options that control access over HTTP.
 func accessOf(cmd *cobra.Command, cfg *api.Config) (err error) {
-	cfg.RequestsPerSecond = intFlag(cmd, "request-rate")
-	if cfg.RequestsPerSecond < -1 || cfg.RequestsPerSecond > requestRateMax {
-		return usagef("--request-rate %d: it must be from -1 to %d", cfg.RequestsPerSecond, requestRateMax)
+	cfg.RequestsPerSecond, cfg.OpenEntries = intFlag(cmd, "request-rate"), boolFlag(cmd, "open-entries")
+	for _, text := range listFlag(cmd, "reader") {
+		key, err := federation.ParseKey(text)
+		if err != nil {
+			return usagef("--reader %q: %v; `bizra keygen` prints it", text, err)
+		}
+		cfg.Readers = append(cfg.Readers, key)
 	}
-	text := func(name string) string { return textFlag(cmd, name) }
 	var tokens access.Tokens
-	path := text("tokens")
+	path := textFlag(cmd, "tokens")
 	if path != "" {
 		content, err := readBounded(cmd, path, access.TokensBytesMax, "token file", "`bizra token add` creates one")
 		if err != nil {
@@ -131,11 +136,11 @@ func addLine(path, line string) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	f, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644) //nolint:gosec // see above
-	if err != nil {
-		return fmt.Errorf("write the token file: %w", err)
+	if err == nil {
+		_, err = f.WriteString(line)
+		err = errors.Join(err, f.Sync(), f.Close())
 	}
-	_, err = f.WriteString(line)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+	if err != nil {
 		return fmt.Errorf("write the token file: %w", err)
 	}
 	return nil

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -30,7 +29,7 @@ func newAgentRegisterCommand() *cobra.Command {
 		RunE: onNode(runAgentRegister)}
 	addOperatorFlags(c)
 	neededFlag(c, "owner", "who is responsible for the agents; owners hold licences", "name who is responsible for the agent")
-	c.Flags().String("type", pci.AgentPAT, "type of the agents: PAT or SAT")
+	restrict(c, "type", c.Flags().String("type", pci.AgentPAT, "type of the agents: PAT or SAT"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
 	c.Flags().StringArray("agent", nil, "`ID=KEY`: an agent_id and its public key, as \"bizra join\" prints them; may be repeated")
 	c.Flags().StringArray("approver-agent", nil, "`ID=KEY`: like --agent, but for the key of a person who approves calls of the owner's agents; may be repeated")
 	c.Flags().String("id", "", "agent_id of a single agent")
@@ -46,16 +45,13 @@ func runAgentRegister(cmd *cobra.Command, c *client.Client, _ []string) error {
 		return err
 	}
 	owner, typ := textFlag(cmd, "owner"), textFlag(cmd, "type")
-	if typ != pci.AgentPAT && typ != pci.AgentSAT {
-		return usagef("--type %q: it must be PAT or SAT", typ)
-	}
 	operator, err := openKey(cmd, "operator-key", operatorKeyHelp)
 	if err != nil {
 		return err
 	}
 	for _, a := range agents {
 		r, err := operateAs(cmd.Context(), cmd, c, operator, "agent.register",
-			map[string]any{"agent_id": a.id, "agent_type": typ, "owner": owner, "public_key": a.key.String(), "approver": a.approver}, submitTo(c))
+			map[string]any{"agent_id": a.id, "agent_type": typ, "owner": owner, "public_key": a.key.String(), "approver": a.approver}, nil)
 		if err != nil && r != nil && r.Reason == "agent-exists" {
 			err = fmt.Errorf("%w If it belongs to another machine with the same name, run `bizra join --name NAME` on this one", err)
 		}
@@ -146,7 +142,7 @@ func newAgentListCommand() *cobra.Command {
 	c := &cobra.Command{Use: "list", Short: "List the agents of a region", Args: takes(), Example: "  bizra agent list --json",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Agents, error) {
 			all := &client.Agents{Agents: []client.Agent{}}
-			return all, eachPage(cmd, func(after string, limit int) (string, error) {
+			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
 				page, err := c.Agents(cmd.Context(), after, limit)
 				all.Agents, all.Next = append(all.Agents, page.Agents...), page.Next
 				return page.Next, err
@@ -157,8 +153,7 @@ func newAgentListCommand() *cobra.Command {
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", a.AgentID, a.AgentType, a.Owner, a.Registered, revoked(&a), a.PublicKey)
 			}
 		})}
-	addNodeFlag(c)
-	addStaleFlag(c)
+	readFlags(c)
 	addPageFlags(c)
 	c.Flags().String("after", "", "start after this agent_id")
 	return c
@@ -170,10 +165,7 @@ func newAgentShowCommand() *cobra.Command {
 All values are as of the time of the region's last entry.`,
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.AgentRecord, error) {
 			a, err := c.Agent(cmd.Context(), args[0])
-			if errors.Is(err, client.ErrNotFound) {
-				err = fmt.Errorf("the region has no agent %q: `bizra agent list` shows the registered agents", args[0])
-			}
-			return a, err
+			return a, ifNotFound(err, "the region has no agent %q: `bizra agent list` shows the registered agents", args[0])
 		}, printAgent)})
 }
 

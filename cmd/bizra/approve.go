@@ -75,7 +75,7 @@ that the SSH agent asks you each time.`,
   bizra approve k7f2 --for 1h
   bizra approve k7f2 --deny`,
 		RunE: withHome(runApprove)}
-	c.Flags().Duration("for", 0, "approve every repetition of the call for this long")
+	restrict(c, "for", c.Flags().Duration("for", 0, "approve every repetition of the call for this long"), fmt.Sprintf("it must be at most %v", approveForMax), between(0, approveForMax))
 	c.Flags().Bool("deny", false, "deny the call and remove it from the list")
 	c.Flags().String("key", "", "the approver's key file (default: "+hook.FileApprover+" in ~/.bizra)")
 	return c
@@ -96,14 +96,12 @@ func runApprove(cmd *cobra.Command, h *hook.Home, args []string) error {
 		return showf(cmd, w, "stopped: %s in %s\n", visible(w.Command()), visible(tilde(w.Folder)))
 	}
 	limit := durationFlag(cmd, "for")
-	if limit < 0 || limit > approveForMax {
-		return usagef("--for %v: it must be at most %v", limit, approveForMax)
-	}
 	err = approve(cmd.Context(), h, w, limit, func() (pci.Signer, error) {
 		if err := describeWaiting(cmd.ErrOrStderr(), w); err != nil {
 			return nil, err
 		}
-		return approverKey(cmd, h)
+		path := cmp.Or(textFlag(cmd, "key"), h.ApproverPath())
+		return openApprover(path, passphraseOf(path))
 	})
 	if err != nil {
 		return err
@@ -121,11 +119,12 @@ func approve(ctx context.Context, h *hook.Home, w *hook.Waiting, limit time.Dura
 	if err := h.Check(w); err != nil {
 		return err
 	}
-	c, policy, err := reachRegion(ctx, h)
+	c := h.Connect(client.Config{RetriesMax: len(h.Config.Nodes), UserAgent: userAgent()})
+	defer c.Close()
+	region, err := reachRegion(ctx, h, c)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
 	key, err := open()
 	if err != nil {
 		return err
@@ -140,11 +139,7 @@ func approve(ctx context.Context, h *hook.Home, w *hook.Waiting, limit time.Dura
 		limit = approveOnceWithin
 	}
 	until := time.Now().Add(limit)
-	payload, err := w.Grant(until, once).Payload()
-	if err != nil {
-		return err
-	}
-	if err := grant(ctx, c, policy, key, payload); err != nil {
+	if err := grant(ctx, c, region, key, w.Grant(until, once)); err != nil {
 		return err
 	}
 	w.Approver = approverID(key.Public())
@@ -198,23 +193,10 @@ func describeWaiting(out io.Writer, c *hook.Waiting) error {
 }
 
 // argumentText returns the full text of an input member.
-func argumentText(v pci.Value) string {
-	if text := v.String(); text != "" {
-		return text
-	}
-	return string(v.AppendCanonical(nil))
-}
+func argumentText(v pci.Value) string { return cmp.Or(v.String(), string(v.AppendCanonical(nil))) }
 
 // approverID returns the agent_id that signs a person's approvals.
 func approverID(public [32]byte) string { return "approver-" + hex.EncodeToString(public[:8]) }
-
-func approverKey(cmd *cobra.Command, h *hook.Home) (pci.Signer, error) {
-	path := textFlag(cmd, "key")
-	if path == "" {
-		path = h.ApproverPath()
-	}
-	return openApprover(path, func() ([]byte, error) { return askPassphrase("passphrase of " + tilde(path) + ": ") })
-}
 
 func openApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	key, err := keyfile.OpenProtected(path, ask)
@@ -224,39 +206,29 @@ func openApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	return key, err
 }
 
-// reachRegion connects to the region of the hooks.
-func reachRegion(ctx context.Context, h *hook.Home) (*client.Client, *client.Policy, error) {
+// reachRegion checks that the region of the hooks answers, and returns its name.
+func reachRegion(ctx context.Context, h *hook.Home, c *client.Client) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, reachWithin)
 	defer cancel()
-	c, err := client.New(client.Config{URLs: h.Config.Nodes, RetriesMax: len(h.Config.Nodes), UserAgent: "bizra/" + programVersion()})
-	if err != nil {
-		return nil, nil, err
-	}
 	policy, err := c.Policy(ctx)
 	if unreached(err) && strings.HasPrefix(h.Config.Nodes[0], "unix:") {
-		c.Close()
-		return nil, nil, errors.New("the service does not run, so it cannot record the approval: run `bizra up`")
+		return "", errors.New("the service does not run, so it cannot record the approval: run `bizra up`")
 	}
 	if err != nil {
-		c.Close()
-		return nil, nil, fmt.Errorf("the region does not answer, so it cannot record the approval: `bizra status` says why (%w)", err)
+		return "", fmt.Errorf("the region does not answer, so it cannot record the approval: `bizra status` says why (%w)", err)
 	}
-	return c, policy, nil
+	return policy.Region, nil
 }
 
 // grant submits an approval. It does not wait until the agent's records in the outbox are submitted.
-func grant(ctx context.Context, c *client.Client, policy *client.Policy, key pci.Signer, payload *client.Payload) error {
-	proof, err := client.Complete(payload, client.Signer{Key: key, AgentID: approverID(key.Public())}, client.Context{PolicyHash: policy.PolicyHash, Region: policy.Region})
-	if err != nil {
-		return err
-	}
-	r, err := c.Submit(ctx, proof.Submission())
+func grant(ctx context.Context, c *client.Client, region string, key pci.Signer, g client.Grant) error {
+	r, err := c.Approve(ctx, g, client.Signer{Key: key, AgentID: approverID(key.Public())})
 	if err != nil {
 		return fmt.Errorf("submit the approval: %w", err)
 	}
 	if err := r.Err(); err != nil {
 		if _, aerr := c.Agent(ctx, approverID(key.Public())); errors.Is(aerr, client.ErrNotFound) {
-			return fmt.Errorf("region %s does not know your key for approvals yet: `bizra join` shows the command that an operator must run", policy.Region)
+			return fmt.Errorf("region %s does not know your key for approvals yet: `bizra join` shows the command that an operator must run", region)
 		}
 		return fmt.Errorf("the approval was %w: %w", errRefused, err)
 	}

@@ -49,7 +49,7 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 // TestApproveWithoutTheService: the person learns what to do, in one line.
 func TestApproveWithoutTheService(t *testing.T) {
 	h := &hook.Home{Config: hook.Config{Nodes: []string{"unix://" + t.TempDir() + "/node.sock"}}}
-	_, _, err := reachRegion(t.Context(), h)
+	_, err := reachRegion(t.Context(), h, h.Connect(client.Config{RetriesMax: -1}))
 	if err == nil || !strings.HasSuffix(err.Error(), "run `bizra up`") || strings.Contains(err.Error(), "\n") {
 		t.Errorf("a person is told %q, want one line that ends with: run `bizra up`", err)
 	}

@@ -62,6 +62,17 @@ func confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 	return answer == "y" || answer == "yes" || answer == "" && otherwise, nil
 }
 
+// agree asks the user to confirm something, unless there is --yes. Without a terminal, it returns unattended.
+func agree(cmd *cobra.Command, question string, unattended error) (bool, error) {
+	if boolFlag(cmd, "yes") {
+		return true, nil
+	}
+	if !isTerminal(cmd.InOrStdin()) {
+		return false, unattended
+	}
+	return confirm(cmd, question, false)
+}
+
 const answerBytesMax = 1 << 10
 
 // readLine reads byte by byte, because the next line may answer the next question.

@@ -64,15 +64,13 @@ func runAudit(cmd *cobra.Command, _ []string) (err error) {
 		return usagef("--from is missing: give the URL of a node of the region, or the directory of a backup")
 	}
 	cfg := audit.Config{Token: tokenOf(cmd)}
-	if path := textFlag(cmd, "federation"); path != "" {
-		if cfg.Document, err = readDocument(path); err != nil {
-			return err
-		}
+	if cfg.Document, err = trustedDocument(cmd); err != nil {
+		return err
 	}
 	if len(urls) == 1 && exists(urls[0]) {
 		cfg.Source = backup.Dir(urls[0])
 	} else {
-		source, err := client.New(client.Config{URLs: urls, RetriesMax: auditRetriesMax, Stale: true, UserAgent: "bizra/" + programVersion(), Token: os.Getenv(tokenVariable)})
+		source, err := client.New(client.Config{URLs: urls, RetriesMax: auditRetriesMax, Stale: true, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)})
 		if err != nil {
 			return &usageError{err}
 		}

@@ -4,6 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,6 +16,8 @@ import (
 	"github.com/bizra/bizra/client/backup"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -40,21 +45,17 @@ Reading entries needs a reader key unless they are public ("bizra node --reader"
 	c.Flags().String("reader-key", "", "reader key (file); the command creates its tokens with it, so you do not need --token")
 	neededFlag(c, "out", "directory of the backup; it is created if it is missing", "name the directory of the backup")
 	c.Flags().String("federation", "", "federation document that you trust (file); without it, the first backup trusts the node")
-	c.Flags().Duration("every", 0, "run again after each interval, until the command is stopped")
+	restrict(c, "every", c.Flags().Duration("every", 0, "run again after each interval, until the command is stopped"),
+		fmt.Sprintf("it must be at least %v", backupIntervalMin), func(d time.Duration) bool { return d == 0 || d >= backupIntervalMin })
 	c.Flags().Bool("all", false, "check all existing files, and replace damaged and missing ones")
 	return c
 }
 
 func runBackup(cmd *cobra.Command, _ []string) (err error) {
 	every := durationFlag(cmd, "every")
-	if every != 0 && every < backupIntervalMin {
-		return usagef("--every %v: it must be at least %v", every, backupIntervalMin)
-	}
 	cfg := backup.Config{Dir: backup.Dir(textFlag(cmd, "out")), Token: tokenOf(cmd), All: boolFlag(cmd, "all")}
-	if path := textFlag(cmd, "federation"); path != "" {
-		if cfg.Document, err = readDocument(path); err != nil {
-			return err
-		}
+	if cfg.Document, err = trustedDocument(cmd); err != nil {
+		return err
 	}
 	var reader pci.Signer
 	if cmd.Flags().Changed("reader-key") {
@@ -62,11 +63,9 @@ func runBackup(cmd *cobra.Command, _ []string) (err error) {
 			return err
 		}
 	}
-	source, err := dial(cmd, backupRetriesMax)
-	if err != nil {
+	if cfg.Source, err = dial(cmd, backupRetriesMax); err != nil {
 		return err
 	}
-	cfg.Source = source
 	if err := backupOnce(cmd, cfg, reader); err != nil || every == 0 {
 		return err
 	}
@@ -109,4 +108,71 @@ func backupOnce(cmd *cobra.Command, cfg backup.Config, reader pci.Signer) error 
 			fmt.Fprintln(w, "not in the backup: the texts of proofs, which only voters have. Name a voter with --node")
 		}
 	})
+}
+
+func newRestoreCommand() *cobra.Command {
+	c := &cobra.Command{Use: "restore DIR --home HOME", Short: "Make a node from a backup", Args: takes("the directory of a backup"),
+		Long: `restore creates the home of a new member from a backup. It executes every entry again, as an audit does.
+
+If the region still runs, start the node: it gets what the backup lacks. If all voters of the region are lost, the
+region can continue from this home: "bizra region recover". What the region recorded after the backup is lost then.
+
+HOME must not exist, or be the home of a member that has never run ("bizra federation invite").`,
+		Example: `  bizra restore /backup/eu --home eu-4 --operator-key operators/eu.key`,
+		RunE:    runRestore}
+	neededFlag(c, "home", "home to create for the node", "name the home to create")
+	c.Flags().String("operator-key", "", "key file of an operator of the region, who invites the new node")
+	c.Flags().String("federation", "", "federation document that you trust (file); without it, that of the backup")
+	return c
+}
+
+// restored is the output of `bizra restore --json`.
+type restored struct {
+	Home       string `json:"home"`
+	Federation string `json:"federation"`
+	Region     string `json:"region"`
+	Entries    int64  `json:"entries"`
+	LogTime    string `json:"log_time"` // of the last entry
+	Digest     string `json:"document_digest"`
+}
+
+func runRestore(cmd *cobra.Command, args []string) error {
+	home := textFlag(cmd, "home")
+	from := backup.Dir(args[0])
+	if _, err := os.Stat(home); errors.Is(err, fs.ErrNotExist) {
+		if err := makeHomeFor(cmd, from, home); err != nil {
+			return err
+		}
+	}
+	bar := newProgress(cmd, "restoring", -1, false)
+	report, err := node.Restore(cmd.Context(), home, from, bar.of)
+	bar.done()
+	if err != nil {
+		return err
+	}
+	r := restored{Home: home, Federation: report.Federation, Region: report.Region, Entries: report.Entries, Digest: fmt.Sprintf("%x", report.Document.Digest()),
+		LogTime: time.UnixMilli(report.Certified.Checkpoint.TimeMillis).UTC().Format(time.RFC3339)}
+	return showf(cmd, r, `region %s of %s: %d entries restored, the last of %s
+What the region recorded after that is not in the backup.
+
+If the region still runs:   bizra node --home %s --join MULTIADDR-OF-ANY-NODE
+If all its voters are lost: bizra region recover --home %s --backup %s --operator-key FILE
+`, r.Region, r.Federation, r.Entries, r.LogTime, words.Shell(home), words.Shell(home), words.Shell(args[0]))
+}
+
+// makeHomeFor invites a new member to the region of a backup, and creates its home.
+func makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
+	operator, err := openKey(cmd, "operator-key", "name the key file of an operator of the region, who invites the new node")
+	if err != nil {
+		return err
+	}
+	d, err := trustedDocument(cmd)
+	if d == nil && err == nil {
+		d, err = from.Document(cmd.Context())
+	}
+	if err != nil {
+		return err
+	}
+	_, err = inviteNew(d, operator, home, filepath.Base(home), invitationValid)
+	return err
 }

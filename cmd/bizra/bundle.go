@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/bizra/bizra/client/backup"
 	"github.com/bizra/bizra/consensus/certificate"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/words"
 )
 
 const (
@@ -66,7 +68,7 @@ who gets the bundle can then read them, and nobody can erase them there.`,
 			if err := os.WriteFile(path, text, 0o600); err != nil {
 				return fmt.Errorf("write the bundle: %w", err)
 			}
-			note(cmd, "wrote %s: check it with `bizra verify %s --federation FILE`", path, shellWord(path))
+			note(cmd, "wrote %s: check it with `bizra verify %s --federation FILE`", path, words.Shell(path))
 			return nil
 		}}
 	readFlags(c)
@@ -102,20 +104,13 @@ func withTexts(cmd *cobra.Command, b *certificate.Bundle) ([]byte, error) {
 }
 
 func addWaitTimeout(c *cobra.Command) {
-	c.Flags().Duration("wait-timeout", waitDefault, "how long to wait")
-}
-
-func waitTimeout(cmd *cobra.Command) (time.Duration, error) {
-	d := durationFlag(cmd, "wait-timeout")
-	if d <= 0 || d > waitMax {
-		return 0, usagef("--wait-timeout %v: it must be above 0 and at most %v", d, waitMax)
-	}
-	return d, nil
+	restrict(c, "wait-timeout", c.Flags().Duration("wait-timeout", waitDefault, "how long to wait"), fmt.Sprintf("it must be above 0 and at most %v", waitMax), between(1, waitMax))
 }
 
 // addWaitFlags adds the flags for commands that submit proofs.
 func addWaitFlags(c *cobra.Command) {
-	c.Flags().String("wait", client.FinalityCommitted, "what to wait for: committed (on a majority of the region's disks) or attested (checked and signed by a quorum of the regions)")
+	restrict(c, "wait", c.Flags().String("wait", client.FinalityCommitted, "what to wait for: committed (on a majority of the region's disks) or attested (checked and signed by a quorum of the regions)"),
+		"it must be committed or attested", oneOf(client.FinalityCommitted, client.FinalityAttested))
 	addWaitTimeout(c)
 }
 
@@ -126,14 +121,8 @@ type waiting struct {
 	failed   error // why the finality was not reached; there is no waiting after that
 }
 
-func waitOf(cmd *cobra.Command) (*waiting, error) {
-	w := &waiting{finality: textFlag(cmd, "wait")}
-	if w.finality != client.FinalityCommitted && w.finality != client.FinalityAttested {
-		return nil, usagef("--wait %q: it must be %s or %s", w.finality, client.FinalityCommitted, client.FinalityAttested)
-	}
-	var err error
-	w.timeout, err = waitTimeout(cmd)
-	return w, err
+func waitOf(cmd *cobra.Command) *waiting {
+	return &waiting{finality: textFlag(cmd, "wait"), timeout: durationFlag(cmd, "wait-timeout")}
 }
 
 // await waits until the receipt has the wanted finality, and returns the new receipt. After the timeout, it returns the last one.
@@ -150,10 +139,7 @@ func (w *waiting) await(ctx context.Context, c *client.Client, r *client.Receipt
 	case err != nil:
 		w.failed = err
 	}
-	if later == nil {
-		return r
-	}
-	return later
+	return cmp.Or(later, r)
 }
 
 func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
@@ -164,24 +150,19 @@ func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 		return backup.Dir(from).Bundle(cmd.Context(), args[0])
 	}
 	wait := boolFlag(cmd, "wait")
-	limit, err := waitTimeout(cmd)
-	if err != nil {
-		return nil, err
-	}
 	c, err := dial(cmd, readRetriesMax)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := patiently(cmd, limit)
+	ctx, cancel := patiently(cmd, durationFlag(cmd, "wait-timeout"))
 	defer cancel()
 	var text []byte
-	session := textFlag(cmd, "session")
-	if cmd.Flags().Changed("session") {
-		if text, err = c.SessionBundle(ctx, session, wait); errors.Is(err, client.ErrNotFound) {
-			return nil, notFound(session, err)
-		}
-	} else if text, err = c.Bundle(ctx, args[0], wait); errors.Is(err, client.ErrNotFound) {
-		return nil, fmt.Errorf("the region has no entry for proof %s: a proof that is refused before the Ihsan gate gets none", args[0])
+	if session := textFlag(cmd, "session"); len(args) == 0 {
+		text, err = c.SessionBundle(ctx, session, wait)
+		err = notFound(session, err)
+	} else {
+		text, err = c.Bundle(ctx, args[0], wait)
+		err = ifNotFound(err, "the region has no entry for proof %s: a proof that is refused before the Ihsan gate gets none", args[0])
 	}
 	if errors.Is(err, client.ErrNotYet) {
 		return nil, fmt.Errorf("no certificate covers it yet: %s", whyNotAttested(cmd.Context(), c))

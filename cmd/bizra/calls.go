@@ -43,6 +43,17 @@ func openCalls(cmd *cobra.Command) (calls, error) {
 	return nodeCalls{c.Calls(tokenOf(cmd))}, nil
 }
 
+// withCalls returns the code of a command that reads calls.
+func withCalls(run func(cmd *cobra.Command, from calls, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		from, err := openCalls(cmd)
+		if err != nil {
+			return err
+		}
+		return errors.Join(run(cmd, from, args), from.Close())
+	}
+}
+
 // localCalls are the calls of this machine's agents, with their folders and commands.
 type localCalls struct {
 	*activity.Index
@@ -62,35 +73,27 @@ func openLocalCalls(ctx context.Context) (*localCalls, error) {
 }
 
 // List lists the calls that a query selects.
-func (l *localCalls) List(ctx context.Context, q client.ActivityQuery) (a *client.Activity, err error) {
-	err = l.search(ctx, func() (err error) {
-		a, err = l.Index.List(ctx, q)
-		return err
-	})
-	return a, err
+func (l *localCalls) List(ctx context.Context, q client.ActivityQuery) (*client.Activity, error) {
+	return searchFresh(ctx, l, q, l.Index.List)
 }
 
 // Agents lists the agents whose calls a query selects.
-func (l *localCalls) Agents(ctx context.Context, q client.ActivityQuery) (agents []client.AgentCalls, err error) {
-	err = l.search(ctx, func() (err error) {
-		agents, err = l.Index.Agents(ctx, q)
-		return err
-	})
-	return agents, err
+func (l *localCalls) Agents(ctx context.Context, q client.ActivityQuery) ([]client.AgentCalls, error) {
+	return searchFresh(ctx, l, q, l.Index.Agents)
 }
 
-// search updates the index from the log and then runs a query. If the index is damaged, it tries once more with a new one.
-func (l *localCalls) search(ctx context.Context, run func() error) error {
+// searchFresh updates the index from the log and then runs a query. If the index is damaged, it tries once more with a new one.
+func searchFresh[T any](ctx context.Context, l *localCalls, q client.ActivityQuery, search func(context.Context, client.ActivityQuery) (T, error)) (found T, err error) {
 	_ = l.home.ResolveRefused(ctx) // otherwise the log shows refused calls as waiting, until the end of the turn
-	for again := false; ; again = true {
-		err := hooklog.Read(ctx, l.Index, l.home)
-		if err == nil {
-			err = run()
+	for range 2 {
+		if err = hooklog.Read(ctx, l.Index, l.home); err == nil {
+			found, err = search(ctx, q)
 		}
-		if again || !errors.Is(err, activity.ErrDamaged) {
-			return err
+		if !errors.Is(err, activity.ErrDamaged) {
+			break
 		}
 	}
+	return found, err
 }
 
 // Named implements [calls]. The name is an id from the log, an id for `bizra approve`, or a number: 1 is the newest call.
@@ -129,10 +132,7 @@ type nodeCalls struct{ *client.Calls }
 
 func (n nodeCalls) Named(ctx context.Context, name string) (*client.Call, error) {
 	c, err := n.Get(ctx, name)
-	if errors.Is(err, client.ErrNotFound) {
-		return nil, fmt.Errorf("the region has no call %q: give the index of its entry, which `bizra log` shows", name)
-	}
-	return c, err
+	return c, ifNotFound(err, "the region has no call %q: give the index of its entry, which `bizra log` shows", name)
 }
 
 func (nodeCalls) Close() error { return nil }

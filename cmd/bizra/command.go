@@ -42,46 +42,48 @@ func shows[T any](read func(*client.Client, context.Context) (T, error), table f
 
 func readFlags(c *cobra.Command) *cobra.Command {
 	addNodeFlag(c)
-	addStaleFlag(c)
+	c.Flags().Bool("stale", false, "read the node's own data, which may be old, without asking the region's leader")
 	return c
 }
 
 // addPageFlags adds the flags of a list. Without --limit, the command reads all pages.
 func addPageFlags(c *cobra.Command) {
-	c.Flags().Int("limit", 0, fmt.Sprintf("maximum number to print, 1 to %d (default: all)", client.PageItemsMax))
+	addLimitFlag(c, fmt.Sprintf("maximum number to print, 1 to %d (default: all)", client.PageItemsMax))
 }
 
-func limitFlag(cmd *cobra.Command) (int, error) {
-	n := intFlag(cmd, "limit")
-	if n < 0 || n > client.PageItemsMax {
-		return 0, usagef("--limit %d: it must be from 1 to %d", n, client.PageItemsMax)
-	}
-	return n, nil
+func addLimitFlag(c *cobra.Command, usage string) {
+	restrict(c, "limit", c.Flags().Int("limit", 0, usage), fmt.Sprintf("it must be from 1 to %d", client.PageItemsMax), between(0, client.PageItemsMax))
 }
 
-// eachPage reads the page after --after. Without --limit, it also reads the following pages.
-func eachPage(cmd *cobra.Command, read func(after string, limit int) (next string, err error)) error {
-	limit, err := limitFlag(cmd)
-	next := textFlag(cmd, "after")
-	for first := true; err == nil && (first || limit == 0 && next != ""); first = false {
-		next, err = read(next, limit)
+// eachPage reads the page that begins at a cursor. Without --limit, it also reads the following pages, until read returns the zero cursor.
+func eachPage[Cursor comparable](cmd *cobra.Command, from Cursor, read func(from Cursor, limit int) (next Cursor, err error)) (err error) {
+	var end Cursor
+	for limit := intFlag(cmd, "limit"); ; {
+		if from, err = read(from, limit); err != nil || limit > 0 || from == end {
+			return err
+		}
 	}
-	return err
-}
-
-// eachNumberedPage reads the page that begins with a number. Without --limit, it also reads the following pages.
-func eachNumberedPage(cmd *cobra.Command, from int64, read func(from int64, limit int) (next *int64, err error)) error {
-	limit, err := limitFlag(cmd)
-	next := &from
-	for first := true; err == nil && (first || limit == 0 && next != nil); first = false {
-		next, err = read(*next, limit)
-	}
-	return err
 }
 
 func exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
+}
+
+// ifNotFound replaces an error that matches [client.ErrNotFound] by one that tells the user what to do.
+func ifNotFound(err error, format string, args ...any) error {
+	if errors.Is(err, client.ErrNotFound) {
+		return fmt.Errorf(format, args...)
+	}
+	return err
+}
+
+// openInput opens a file on the command line, or standard input for "-".
+func openInput(cmd *cobra.Command, path string) (io.ReadCloser, error) {
+	if path == "-" {
+		return io.NopCloser(cmd.InOrStdin()), nil
+	}
+	return os.Open(path) //nolint:gosec // the file on the command line
 }
 
 // readBounded reads a file on the command line, or standard input for "-".

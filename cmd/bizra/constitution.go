@@ -30,14 +30,12 @@ func newConstitutionDefaultCommand() *cobra.Command {
 				_, err := cmd.OutOrStdout().Write(constitution.DefaultText())
 				return err
 			}
-			c, err := constitution.Default()
-			if err != nil {
-				return err
-			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s\n", c.Canonical())
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", builtInConstitution().Canonical())
 			return err
 		}}
 }
+
+func builtInConstitution() *constitution.Constitution { return must(constitution.Default()) }
 
 // readConstitutionText reads a constitution's file, or standard input for "-".
 func readConstitutionText(cmd *cobra.Command, path string) ([]byte, error) {
@@ -107,11 +105,8 @@ func runConstitutionLint(cmd *cobra.Command, args []string) error {
 	if !report.Sound {
 		return fmt.Errorf("%s has %s and cannot be adopted", args[0], words.Count(len(problems), "fault", "faults"))
 	}
-	builtIn, err := constitution.Default()
-	if err == nil {
-		noteLostRules(cmd, args[0], builtIn, c)
-	}
-	return err
+	noteLostRules(cmd, args[0], builtInConstitution(), c)
+	return nil
 }
 
 func (r *lintReport) writeTo(w io.Writer) {

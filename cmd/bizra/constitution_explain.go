@@ -29,8 +29,7 @@ The exit code is 3 if the constitution refuses the proof.`,
   bizra constitution explain policy.yaml payload.json --snr 0.97 --json
   bizra submit --sign-only --key agent.key steps.ndjson | head -1 | bizra constitution explain policy.yaml -`,
 		RunE: runConstitutionExplain}
-	c.Flags().Float64("ihsan", client.IhsanScoreDefault, "ihsan_score that a bare payload claims")
-	c.Flags().Float64("snr", client.SNRScoreDefault, "snr_score that a bare payload claims")
+	addScoreFlags(c, "%s_score that a bare payload claims")
 	return c
 }
 
@@ -86,46 +85,36 @@ func readProof(cmd *cobra.Command, path string) (action string, data pci.Value, 
 	if err := misread(path, text, kindProof, nil); err != nil {
 		return "", data, claims, err
 	}
-	if text, _, err = detached.Split(text); err != nil {
-		return "", data, claims, fmt.Errorf("%s: %w", path, err)
-	}
-	v, err := pci.Parse(text, pci.Limits{BytesMax: 2 * pci.EnvelopeBytesMax})
+	action, data, claims, err = parseProof(text, gate.Claims{Ihsan: floatFlag(cmd, "ihsan"), SNR: floatFlag(cmd, "snr")})
 	if err != nil {
-		return "", data, claims, fmt.Errorf("%s: %w", path, err)
+		err = fmt.Errorf("%s: %w", path, err)
 	}
-	if v.Kind() == pci.ObjectKind {
-		if _, signed := v.Get("payload"); signed {
-			env, err := pci.Inspect(text)
-			if err != nil {
-				return "", data, claims, fmt.Errorf("%s: %w", path, err)
-			}
-			return env.Payload.Action, env.Payload.Data, gate.Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash}, nil
-		}
-	}
-	o := pci.ReadObject(v)
-	action = o.Text("action", 128)
-	data, _ = o.Any("data")
-	if data.Kind() != pci.ObjectKind {
-		o.Fault(`data is missing or not an object: a bare payload is {"action": …, "data": {…}}`)
-	}
-	o.OptionalText("state_hash", 64)
-	if err := o.Done(); err != nil {
-		return "", data, claims, fmt.Errorf("%s: %w", path, err)
-	}
-	if claims.Ihsan, err = score(cmd, "ihsan"); err != nil {
-		return "", data, claims, err
-	}
-	claims.SNR, err = score(cmd, "snr")
 	return action, data, claims, err
 }
 
-// score returns a flag's score, above 0 and at most 1.
-func score(cmd *cobra.Command, name string) (float64, error) {
-	v := floatFlag(cmd, name)
-	if !(v > 0 && v <= 1) {
-		return 0, usagef("--%s %v: it must be above 0 and at most 1", name, v)
+// parseProof parses a signed envelope, or a bare payload with the given claims.
+func parseProof(text []byte, claims gate.Claims) (action string, data pci.Value, _ gate.Claims, err error) {
+	if text, _, err = detached.Split(text); err != nil {
+		return "", data, claims, err
 	}
-	return v, nil
+	v, err := pci.Parse(text, pci.Limits{BytesMax: 2 * pci.EnvelopeBytesMax})
+	if err != nil {
+		return "", data, claims, err
+	}
+	if _, signed := v.Get("payload"); signed {
+		env, err := pci.Inspect(text)
+		if err != nil {
+			return "", data, claims, err
+		}
+		return env.Payload.Action, env.Payload.Data, gate.Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash}, nil
+	}
+	o := pci.ReadObject(v)
+	action = o.Text("action", 128)
+	if data, _ = o.Any("data"); data.Kind() != pci.ObjectKind {
+		o.Fault(`data is missing or not an object: a bare payload is {"action": …, "data": {…}}`)
+	}
+	o.OptionalText("state_hash", 64)
+	return action, data, claims, o.Done()
 }
 
 func decider(v *gate.Verdict) string {

@@ -79,18 +79,15 @@ func runConstitutionUse(cmd *cobra.Command, args []string) error {
 	return err
 }
 
-// agreesToLose asks whether to go on if what the user wants to do ends rules that are in force.
+// agreesToLose asks whether to go on if rules were lost. what names the cause.
 func agreesToLose(cmd *cobra.Command, what string, lost bool) (bool, error) {
-	if !lost || boolFlag(cmd, "yes") {
+	if !lost {
 		return true, nil
 	}
-	if !isTerminal(cmd.InOrStdin()) {
-		return false, usagef("%s ends rules that are in force: confirm it with --yes", what)
-	}
-	return confirm(cmd, "Go on without these rules?", false)
+	return agree(cmd, "Go on without these rules?", usagef("%s ends rules that are in force: confirm it with --yes", what))
 }
 
-// noteLostRules tells the user which rules a new constitution does not have any more, and reports whether there are some.
+// noteLostRules tells the user which rules a new constitution lacks, and reports whether there are any.
 func noteLostRules(cmd *cobra.Command, path string, was, next *constitution.Constitution) bool {
 	lost := noteLost(cmd, path, was.Rules, next.Rules)
 	if lost && len(rulesBeside(hook.DefaultPolicy().Rules, next.Rules)) > 0 {
@@ -99,7 +96,7 @@ func noteLostRules(cmd *cobra.Command, path string, was, next *constitution.Cons
 	return lost
 }
 
-// noteLost tells the user which rules are not among the next ones, and reports whether there are some. where has the next ones.
+// noteLost lists the rules of was that next lacks, and reports whether there are any. where names the source of next.
 func noteLost(cmd *cobra.Command, where string, was, next []effect.Rule) bool {
 	const shownMax = 3
 	lost := rulesBeside(was, next)

@@ -10,11 +10,11 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/words"
@@ -31,8 +31,8 @@ Several regions attest each other, as in any federation. With four regions, one 
   bizra dev --regions 4 --voters 1
   bizra dev --voters 1 --dir ./dev   # keeps its data and can be started again`,
 		RunE: runDev}
-	c.Flags().Int("regions", 1, "number of regions; their names are a, b and so on")
-	c.Flags().Int("voters", 3, "number of voters of each region: 1, 3 or 5")
+	restrict(c, "regions", c.Flags().Int("regions", 1, "number of regions; their names are a, b and so on"), "it must be from 1 to 26", between(1, len(devRegions)))
+	addVotersFlag(c, "number of voters of each region: 1, 3 or 5")
 	c.Flags().String("dir", "", "folder to keep the data in")
 	c.Flags().String("http", httpDefault, "address of the first node's HTTP interface; the others take the next ports")
 	addLogFlag(c, "error") // Raft's messages would hide the commands that the user tries
@@ -40,10 +40,7 @@ Several regions attest each other, as in any federation. With four regions, one 
 }
 
 func runDev(cmd *cobra.Command, _ []string) (err error) {
-	log, err := logger(cmd)
-	if err != nil {
-		return err
-	}
+	log := newLogger(cmd, logLevel(cmd))
 	dir := textFlag(cmd, "dir")
 	if dir == "" {
 		passing, err := os.MkdirTemp("", "bizra-dev-")
@@ -65,7 +62,7 @@ func runDev(cmd *cobra.Command, _ []string) (err error) {
 }
 
 const (
-	devRegionsMax  = 26
+	devRegions     = "abcdefghijklmnopqrstuvwxyz"
 	devReadyWithin = 60 * time.Second
 	devReadyPoll   = 50 * time.Millisecond
 )
@@ -82,7 +79,8 @@ type dev struct {
 func openDev(cmd *cobra.Command, dir string) (*dev, error) {
 	path := filepath.Join(dir, node.FileDocument)
 	if !exists(path) {
-		if err := makeDev(cmd, dir); err != nil {
+		regions := strings.Split(devRegions, "")[:intFlag(cmd, "regions")]
+		if err := foundOpenFederation("dev", intFlag(cmd, "voters"), regions...).write(dir); err != nil {
 			return nil, err
 		}
 	}
@@ -110,29 +108,6 @@ func sameShape(cmd *cobra.Command, dir string, doc *federation.Document) error {
 		}
 	}
 	return nil
-}
-
-func makeDev(cmd *cobra.Command, dir string) error {
-	regions := intFlag(cmd, "regions")
-	if regions < 1 || regions > devRegionsMax {
-		return usagef("--regions %d: it must be from 1 to %d", regions, devRegionsMax)
-	}
-	voters, err := votersOf(cmd)
-	if err != nil {
-		return err
-	}
-	law, err := constitution.Default()
-	if err != nil {
-		return err
-	}
-	law.Limits.OpenRegistration = true
-	f := newFederationOf(&federation.Document{Version: 1, Name: "dev", Constitution: *law})
-	for i := range regions {
-		if err := f.addRegion(string(rune('a'+i)), voters, nil); err != nil {
-			return err
-		}
-	}
-	return f.write(dir)
 }
 
 // start starts all nodes and waits until they are ready. The others join through the first one.
@@ -199,7 +174,7 @@ func (d *dev) greet(w io.Writer) error {
 	if d.regions > 1 {
 		up = fmt.Sprintf("A federation of %d regions is up, %d nodes in all.", d.regions, len(d.homes))
 		wait = " --wait attested"
-		offline = fmt.Sprintf("\n  bizra bundle --session s1 --out bundle.json\n  bizra verify bundle.json --federation %s", shellWord(filepath.Join(d.dir, node.FileDocument)))
+		offline = fmt.Sprintf("\n  bizra bundle --session s1 --out bundle.json\n  bizra verify bundle.json --federation %s", words.Shell(filepath.Join(d.dir, node.FileDocument)))
 	}
 	_, err := fmt.Fprintf(w, `
 %s Data are in %s.

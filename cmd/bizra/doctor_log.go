@@ -59,10 +59,7 @@ func checkLog(ctx context.Context, h *hook.Home) finding {
 
 // compareLog compares the calls with the given ids with their proofs, or all calls.
 func compareLog(ctx context.Context, h *hook.Home, only ...string) (same int, differ []hook.Difference, err error) {
-	c, err := client.New(client.Config{URLs: h.Config.Nodes, RetriesMax: -1, AttemptTimeout: reachWithin, Stale: true, UserAgent: "bizra/" + programVersion()})
-	if err != nil {
-		return 0, nil, err
-	}
+	c := h.Connect(client.Config{RetriesMax: -1, AttemptTimeout: reachWithin, Stale: true, UserAgent: userAgent()})
 	defer c.Close()
 	return h.CompareLog(proofsOf(ctx, c), only...)
 }

@@ -23,7 +23,6 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/page"
-	"github.com/bizra/bizra/pci"
 )
 
 const (
@@ -163,7 +162,7 @@ func (c *nodeCheck) disk(cfg *node.Config) {
 	case err != nil:
 		c.add("disk", stateFault, err.Error(), "Check the disk and its permissions.")
 	case free.Bytes < cfg.Raft.DiskFreeMin:
-		c.add("disk", stateFault, text, "Make room: with less than "+words.Bytes(cfg.Raft.DiskFreeMin)+"the node accepts no proofs while it is the leader.")
+		c.add("disk", stateFault, text, "Make room: with less than "+words.Bytes(cfg.Raft.DiskFreeMin)+", the node accepts no proofs while it is the leader.")
 	case took > syncSlow:
 		c.add("disk", stateWarning, text, "Use a faster disk: each proof waits for such a write on most voters.")
 	default:
@@ -199,12 +198,9 @@ func (c *nodeCheck) ports(cfg *node.Config) {
 	if len(listen) == 0 {
 		listen = listenDefault()
 	}
-	key, err := pci.GenerateKey()
+	h, err := p2p.NewHost(p2p.Config{Key: newKey(), Listen: listen})
 	if err == nil {
-		h, listenErr := p2p.NewHost(p2p.Config{Key: key, Listen: listen})
-		if err = listenErr; err == nil {
-			err = h.Close()
-		}
+		err = h.Close()
 	}
 	if err == nil && cfg.HTTP != "" && !strings.HasPrefix(cfg.HTTP, "unix:") {
 		l, listenErr := net.Listen("tcp", cfg.HTTP)

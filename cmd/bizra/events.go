@@ -13,7 +13,6 @@ import (
 )
 
 func newEventsCommand() *cobra.Command {
-	known := []string{client.EventReceipt, client.EventCertificate, client.EventLocal, client.EventAlarm}
 	c := &cobra.Command{Use: "events", Short: "Show what happens in a region, live", Args: takes(),
 		Long: `events prints a line for each new entry and each certificate, for alarms about regions, and when the node loses or regains contact
 with the other regions. With --json, it prints the events as the node sends them.
@@ -21,41 +20,33 @@ with the other regions. With --json, it prints the events as the node sends them
 It runs until you interrupt it. If the connection breaks, it connects again and continues with the next event.`,
 		Example: `  bizra events
   bizra events --from 0 --kind receipt --json`,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			var from client.EventsFrom
-			if cmd.Flags().Changed("from") {
-				index := int64Flag(cmd, "from")
-				if index < 0 {
-					return usagef("--from %d: the first entry has index 0", index)
-				}
-				from.Index = &index
-			}
-			kinds := listFlag(cmd, "kind")
-			for _, k := range kinds {
-				if !slices.Contains(known, k) {
-					return usagef("--kind %q: it must be one of %s", k, strings.Join(known, ", "))
-				}
-			}
-			from.Kinds = kinds
-			count := intFlag(cmd, "count")
-			if count < 0 {
-				return usagef("--count %d: it must not be negative", count)
-			}
-			c, err := dial(cmd, submitRetriesMax)
-			if err != nil {
-				return err
-			}
-			return printEvents(cmd, c, from, count)
-		}}
+		RunE: runEvents}
 	addNodeFlag(c)
-	c.Flags().Int64("from", 0, "start with the entry of this index (default: only new events)")
-	c.Flags().StringSlice("kind", nil, "print only these kinds: "+strings.Join(known, ", ")+" (default: all)")
-	c.Flags().Int("count", 0, "stop after this many events (default: never)")
+	restrict(c, "from", c.Flags().Int64("from", 0, "start with the entry of this index (default: only new events)"), "the first entry has index 0", atLeast[int64](0))
+	c.Flags().StringSlice("kind", nil, "print only these kinds: "+strings.Join(eventKinds(), ", ")+" (default: all)")
+	restrict(c, "count", c.Flags().Int("count", 0, "stop after this many events (default: never)"), "it must not be negative", atLeast(0))
 	return c
 }
 
-func printEvents(cmd *cobra.Command, c *client.Client, from client.EventsFrom, count int) error {
-	out, seen := cmd.OutOrStdout(), 0
+func eventKinds() []string {
+	return []string{client.EventReceipt, client.EventCertificate, client.EventLocal, client.EventAlarm}
+}
+
+func runEvents(cmd *cobra.Command, _ []string) error {
+	from := client.EventsFrom{Kinds: listFlag(cmd, "kind")}
+	if cmd.Flags().Changed("from") {
+		from.Index = new(int64Flag(cmd, "from"))
+	}
+	for _, k := range from.Kinds {
+		if !slices.Contains(eventKinds(), k) {
+			return usagef("--kind %q: it must be one of %s", k, strings.Join(eventKinds(), ", "))
+		}
+	}
+	c, err := dial(cmd, submitRetriesMax)
+	if err != nil {
+		return err
+	}
+	out, count, seen := cmd.OutOrStdout(), intFlag(cmd, "count"), 0
 	for event, err := range c.Events(cmd.Context(), from) {
 		if err != nil {
 			if cmd.Context().Err() != nil {

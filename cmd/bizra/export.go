@@ -17,7 +17,6 @@ import (
 	"github.com/bizra/bizra/hook"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/userservice"
-	"github.com/bizra/bizra/node"
 )
 
 // fileReceiver has the receiver of calls. It may contain a token, and the guard lets no agent read a file with this ending.
@@ -67,10 +66,7 @@ func runHookExport(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	if len(args) == 1 {
-		if err := home.setReceiver(args[0]); err != nil {
-			return err
-		}
-		if err := home.restartService(cmd); err != nil {
+		if err := home.setReceiver(cmd, args[0]); err != nil {
 			return err
 		}
 	}
@@ -79,36 +75,38 @@ func runHookExport(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	s := exportStatus{URL: to.URL}
-	if to.URL != "" {
-		if s.Waiting, err = home.countUnsent(cmd.Context()); err != nil {
-			return err
-		}
-	}
 	if s.URL == "" {
 		return showf(cmd, s, "off: calls stay on this machine and in the ledger\n")
+	}
+	err = home.withIndex(cmd.Context(), func(x *activity.Index) (err error) {
+		if err = x.TrackUnsent(cmd.Context()); err == nil { // the service may not have started yet
+			s.Waiting, err = x.CountUnsent(cmd.Context())
+		}
+		return err
+	})
+	if err != nil {
+		return err
 	}
 	return showf(cmd, s, "calls are sent to %s; %d wait\n", s.URL, s.Waiting)
 }
 
-func (h userHome) setReceiver(address string) error {
-	if address == "off" {
-		if err := os.Remove(h.path(fileReceiver)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("end the export of calls: %w", err)
-		}
-		return nil
-	}
-	to := otlp.ReceiverOf(otlp.Logs, address, os.Getenv)
-	if err := to.Validate(); err != nil {
+// setReceiver saves the receiver of calls, and restarts the service if it runs.
+func (h userHome) setReceiver(cmd *cobra.Command, address string) (err error) {
+	if to := otlp.ReceiverOf(otlp.Logs, address, os.Getenv); address == "off" {
+		err = durable.RemoveIfExists(h.path(fileReceiver))
+	} else if err = to.Validate(); err != nil {
 		return usagef("%v", err)
+	} else {
+		err = durable.Replace(h.path(fileReceiver), append(must(json.Marshal(to)), '\n'))
 	}
-	text, err := json.Marshal(to)
-	if err == nil {
-		err = durable.Replace(h.path(fileReceiver), append(text, '\n'))
+	if err != nil || userservice.Running(h.path(fileServiceLock)) == 0 {
+		return err
 	}
+	in, err := h.open(cmd.Context())
 	if err != nil {
-		return fmt.Errorf("save the receiver of logs: %w", err)
+		return err
 	}
-	return nil
+	return in.start(cmd, true)
 }
 
 // receiver returns the receiver of calls. It has no URL if calls are not sent.
@@ -133,37 +131,8 @@ func parseReceiver(text []byte) (to otlp.Receiver, err error) {
 	return to, to.Validate()
 }
 
-// restartService restarts the service if it runs, so that it reads its settings again.
-func (h userHome) restartService(cmd *cobra.Command) error {
-	if userservice.Running(h.path(fileServiceLock)) == 0 {
-		return nil
-	}
-	ctx, cancel := patiently(cmd, serviceStartsWithin)
-	defer cancel()
-	service, err := userservice.Find(ctx, h.service())
-	if err != nil {
-		return err
-	}
-	if err := service.Start(ctx, true); err != nil {
-		return err
-	}
-	return h.awaitService(ctx, service)
-}
-
-func (h userHome) countUnsent(ctx context.Context) (n int64, err error) {
-	x, err := activity.Open(ctx, h.path(node.FileActivity))
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, x.Close()) }()
-	if err := x.TrackUnsent(ctx); err != nil { // the service may not have started yet
-		return 0, err
-	}
-	return x.CountUnsent(ctx)
-}
-
 // exportCalls sends the calls of this machine's agents until the context ends. It does nothing if there is no receiver.
-func exportCalls(ctx context.Context, records *hook.Home, log *slog.Logger) (err error) {
+func exportCalls(ctx context.Context, records *hook.Home, log *slog.Logger) error {
 	home := userHome(records.Dir)
 	to, err := home.receiver()
 	if err != nil || to.URL == "" {
@@ -175,16 +144,12 @@ func exportCalls(ctx context.Context, records *hook.Home, log *slog.Logger) (err
 	} else if t != nil {
 		region = t.Region
 	}
-	x, err := activity.Open(ctx, home.path(node.FileActivity))
-	if err != nil {
+	return home.withIndex(ctx, func(x *activity.Index) error {
+		e, err := otlp.New(ctx, x, otlp.Config{Receiver: to, Region: region, Version: programVersion(), Log: log,
+			Update: func(ctx context.Context) error { return hooklog.Read(ctx, x, records) }})
+		if err == nil {
+			e.Run(ctx)
+		}
 		return err
-	}
-	defer func() { err = errors.Join(err, x.Close()) }()
-	e, err := otlp.New(ctx, x, otlp.Config{Receiver: to, Region: region, Version: programVersion(), Log: log,
-		Update: func(ctx context.Context) error { return hooklog.Read(ctx, x, records) }})
-	if err != nil {
-		return err
-	}
-	e.Run(ctx)
-	return nil
+	})
 }

@@ -31,6 +31,14 @@ func readDocument(path string) (*federation.Document, error) {
 	return d, nil
 }
 
+// trustedDocument reads the document in --federation. Without the flag, it returns nil.
+func trustedDocument(cmd *cobra.Command) (*federation.Document, error) {
+	if path := textFlag(cmd, "federation"); path != "" {
+		return readDocument(path)
+	}
+	return nil, nil //nolint:nilnil // the user trusts the node
+}
+
 // documentSummary has the properties by which people compare documents.
 type documentSummary struct {
 	Name            string `json:"name"`
@@ -40,17 +48,21 @@ type documentSummary struct {
 	Regions         int    `json:"regions"`
 	Quorum          int    `json:"quorum"`
 	FaultsTolerated int    `json:"faults_tolerated"`
+	Document        string `json:"document,omitempty"` // file that the command wrote
 }
 
-func summarise(d *federation.Document) documentSummary {
+func summarise(d *federation.Document, written string) documentSummary {
 	n := len(d.Regions)
 	return documentSummary{Name: d.Name, Version: d.Version, Digest: fmt.Sprintf("%x", d.Digest()), PolicyHash: d.Constitution.PolicyHash(),
-		Regions: n, Quorum: federation.Quorum(n), FaultsTolerated: federation.FaultsTolerated(n)}
+		Regions: n, Quorum: federation.Quorum(n), FaultsTolerated: federation.FaultsTolerated(n), Document: written}
 }
 
 func (s documentSummary) writeTo(w io.Writer) {
 	fmt.Fprintf(w, "federation   %s, version %d\ndigest       %s\npolicy_hash  %s\nregions      %d; a certificate needs %d, and %d may be faulty\n",
 		s.Name, s.Version, s.Digest, s.PolicyHash, s.Regions, s.Quorum, s.FaultsTolerated)
+	if s.Document != "" {
+		fmt.Fprintf(w, "document     %s\n", s.Document)
+	}
 }
 
 func newFederationShowCommand() *cobra.Command {
@@ -68,7 +80,7 @@ current voters.`,
 				return err
 			}
 			return show(cmd, d, func(w io.Writer) {
-				summarise(d).writeTo(w)
+				summarise(d, "").writeTo(w)
 				printRegions(w, d)
 			})
 		}}
@@ -107,7 +119,7 @@ func newFederationCheckCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			s := summarise(d)
+			s := summarise(d, "")
 			want := textFlag(cmd, "digest")
 			if want != "" && want != s.Digest {
 				return fmt.Errorf("%s is valid, but it is another document: its digest is %s, not %s", args[0], s.Digest, want)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -8,13 +9,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/pci"
 )
@@ -53,13 +56,8 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	next := was.Next()
-	if path := textFlag(cmd, "constitution"); path != "" {
-		law, err := readConstitution(cmd, path)
-		if err != nil {
-			return err
-		}
-		noteLostRules(cmd, path, &was.Constitution, law)
-		next.Constitution = *law
+	if err := changeConstitution(cmd, next); err != nil {
+		return err
 	}
 	if err := errors.Join(changeOperators(cmd, next), changeMarket(cmd, next)); err != nil {
 		return err
@@ -80,21 +78,19 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 	if same := was.Next(); same.Digest() == next.Digest() {
 		return usagef("nothing would change: give --constitution, --add-operator, --remove-operator, --operators-needed, --recovery-key, --new-keys, --remove-region, --market-supply or --market-resource")
 	}
-	if err := durable.Create(out, append(next.Canonical(), '\n'), 0o644); err != nil {
+	if err := writeDocument(out, next); err != nil {
 		return err
 	}
-	s := summarise(next)
+	s := summarise(next, out)
 	return show(cmd, struct {
 		documentSummary
-		Document string   `json:"document"`
-		Keys     []string `json:"keys,omitempty"`
-	}{s, out, files}, func(w io.Writer) {
+		Keys []string `json:"keys,omitempty"`
+	}{s, files}, func(w io.Writer) {
 		s.writeTo(w)
-		fmt.Fprintf(w, "document     %s\n", out)
 		if len(keys) > 0 {
 			fmt.Fprintf(w, "new keys     %s\n\nCopy the new keys into the home of each voter first.", strings.Join(keys, "\n             "))
 		}
-		fmt.Fprintf(w, "\nPropose it:  bizra federation propose --document %s --operator-key FILE\n", shellWord(out))
+		fmt.Fprintf(w, "\nPropose it:  bizra federation propose --document %s --operator-key FILE\n", words.Shell(out))
 		if slices.ContainsFunc(was.Regions, func(r federation.Region) bool {
 			now, stays := next.Region(r.Name)
 			return stays && r.RecoveryKey != (federation.Key{}) && r.RecoveryKey != now.RecoveryKey
@@ -142,10 +138,7 @@ func changeKeys(cmd *cobra.Command, next *federation.Document) (files, described
 func newRegionKey(path string) (public federation.Key, from string, err error) {
 	key, err := keyfile.Open(path, nil)
 	if errors.Is(err, fs.ErrNotExist) {
-		created, err := pci.GenerateKey()
-		if err != nil {
-			return public, "", err
-		}
+		created := newKey()
 		return created.Public(), "a new secret key", saveKey(created, path)
 	}
 	if err != nil {
@@ -206,4 +199,66 @@ func changeOperators(cmd *cobra.Command, d *federation.Document) error {
 		}
 	}
 	return nil
+}
+
+func addMarketFlags(c *cobra.Command) {
+	addCreditsFlag(c, "market-supply", "total of `credits` in the region's market; together with --market-resource, it creates the market")
+	c.Flags().StringArray("market-resource", nil, "`NAME=UNITS@CREDITS`: a resource, its number of units, and the price of a free unit, such as gpu=64@2.5; may be repeated")
+}
+
+// marketOf returns the market with the changes from the command line. It returns nil if there is no market and the command line has none.
+func marketOf(cmd *cobra.Command, was *market.Rules) (*market.Rules, error) {
+	supply, given := creditsFlag(cmd, "market-supply")
+	resources := listFlag(cmd, "market-resource")
+	if !given && len(resources) == 0 {
+		return was, nil
+	}
+	rules := *cmp.Or(was, &market.Rules{})
+	if given {
+		rules.Supply = supply
+	}
+	for _, text := range resources {
+		name, offer, ok1 := strings.Cut(text, "=")
+		units, price, ok2 := strings.Cut(offer, "@")
+		r, ok3 := market.ParseResource(name)
+		if !ok1 || !ok2 || !ok3 {
+			return nil, usagef("--market-resource %q: write NAME=UNITS@CREDITS, such as gpu=64@2.5; NAME: %s", text, resourceNames())
+		}
+		n, err := strconv.ParseInt(units, 10, 64)
+		if err != nil || n < 0 {
+			return nil, usagef("--market-resource %q: %q is not a number of units", text, units)
+		}
+		rules.Capacity[r] = n
+		if rules.UnitPrice[r], err = market.ParseCredits(price); err != nil {
+			return nil, usagef("--market-resource %q: %w", text, err)
+		}
+		if n == 0 {
+			rules.UnitPrice[r] = 0 // the resource is removed
+		}
+	}
+	return &rules, nil
+}
+
+// describeMarket returns a market's rules in one line.
+func describeMarket(rules *market.Rules) string {
+	var offers []string
+	for _, r := range market.ResourcesByName() {
+		if rules.Capacity[r] > 0 {
+			offers = append(offers, fmt.Sprintf("%v %d at %s", r, rules.Capacity[r], credits(rules.UnitPrice[r])))
+		}
+	}
+	return fmt.Sprintf("%s credits; %s", credits(rules.Supply), strings.Join(offers, ", "))
+}
+
+// changeMarket changes a region's market as the command line says.
+func changeMarket(cmd *cobra.Command, d *federation.Document) error {
+	if !cmd.Flags().Changed("market-supply") && !cmd.Flags().Changed("market-resource") {
+		return nil
+	}
+	r, err := chosenRegion(cmd, d)
+	if err != nil {
+		return err
+	}
+	r.Market, err = marketOf(cmd, r.Market)
+	return err
 }

@@ -98,22 +98,20 @@ func keysBeside(keys, others []federation.Key) string {
 }
 
 // constitutionChanges returns a diff of two documents' constitutions, or "" if they are equal.
-func constitutionChanges(was, next *federation.Document) (string, error) {
+func constitutionChanges(was, next *federation.Document) string {
 	var texts [2]bytes.Buffer
 	for i, d := range []*federation.Document{was, next} {
 		whole := *next // everything else is equal, so the diff shows only the constitution
 		whole.Constitution = d.Constitution
-		if err := json.Indent(&texts[i], whole.Canonical(), "", "  "); err != nil {
-			return "", err
-		}
+		_ = json.Indent(&texts[i], whole.Canonical(), "", "  ") // the canonical form is valid JSON
 		texts[i].WriteByte('\n')
 	}
 	text := diff.Diff("", texts[0].Bytes(), "", texts[1].Bytes())
 	_, lines, _ := strings.Cut(string(text), "@@")
 	if lines == "" {
-		return "", nil
+		return ""
 	}
-	return fmt.Sprintf("--- constitution of version %d, in force\n+++ constitution of version %d, proposed\n@@%s", was.Version, next.Version, lines), nil
+	return fmt.Sprintf("--- constitution of version %d, in force\n+++ constitution of version %d, proposed\n@@%s", was.Version, next.Version, lines)
 }
 
 // approvalsMissing says whose approval a document still needs, or returns "" if there are enough.

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node"
 )
 
@@ -26,24 +27,13 @@ most of its disks, because the other regions count the replaced region as faulty
   bizra federation propose --document ap/federation.json --operator-key operators/eu.key   # an operator of another region`,
 		RunE: runFederationExtend}
 	neededFlag(c, "region", "name of the new region: a-z, 0-9, '.' and '-'", "name the new region")
-	c.Flags().Int("voters", 3, "voters of the region: 1, 3 or 5")
-	addFoundingFlags(c)
-	neededFlag(c, "out", "folder to create; it must not exist", "name the folder to create")
-	c.Flags().StringArray("address", nil, "NODE=MULTIADDR without /p2p, where a voter can be reached; may be repeated")
+	addFoundingFlags(c, "voters of the region: 1, 3 or 5")
 	c.Flags().Bool("replace", false, "replace the region of this name")
 	return c
 }
 
 func runFederationExtend(cmd *cobra.Command, args []string) error {
 	out, name, replace := textFlag(cmd, "out"), textFlag(cmd, "region"), boolFlag(cmd, "replace")
-	voters, err := votersOf(cmd)
-	if err != nil {
-		return err
-	}
-	addresses, err := addressesByNode(cmd)
-	if err != nil {
-		return err
-	}
 	was, err := readDocument(args[0])
 	if err != nil {
 		return err
@@ -51,39 +41,23 @@ func runFederationExtend(cmd *cobra.Command, args []string) error {
 	if _, known := was.Region(name); known != replace {
 		return usagef("the document has the regions %s: choose a new name, or replace one of them with --replace", strings.Join(regionNames(was), ", "))
 	}
-	f, err := startFederation(cmd, was.Next())
+	next := was.Next()
+	next.Regions = slices.DeleteFunc(next.Regions, func(r federation.Region) bool { return r.Name == name })
+	f, err := foundRegions(cmd, next, regionShape{generation: next.Version}, name)
 	if err != nil {
 		return err
 	}
-	f.doc.Regions = slices.DeleteFunc(f.doc.Regions, func(r federation.Region) bool { return r.Name == name })
-	if err := f.addRegion(name, voters, addresses); err != nil {
-		return err
-	}
-	if err := f.checkNames(addresses); err != nil {
-		return err
-	}
-	f.doc.Regions[len(f.doc.Regions)-1].Generation = f.doc.Version
-	for i := range f.homes {
-		f.homes[i].generation = f.doc.Version
-	}
-	slices.SortFunc(f.doc.Regions, func(a, b federation.Region) int { return strings.Compare(a.Name, b.Name) })
-	for _, check := range []error{f.doc.Check(), was.CheckSuccessor(&f.doc)} {
-		if check != nil {
-			return &usageError{check}
-		}
+	if err := was.CheckSuccessor(next); err != nil {
+		return &usageError{err}
 	}
 	if err := f.write(out); err != nil {
 		return err
 	}
-	s := summarise(&f.doc)
-	path := filepath.Join(out, node.FileDocument)
-	return show(cmd, struct {
-		documentSummary
-		Document string `json:"document"`
-	}{s, path}, func(w io.Writer) {
+	s := summarise(next, filepath.Join(out, node.FileDocument))
+	return show(cmd, s, func(w io.Writer) {
 		s.writeTo(w)
-		fmt.Fprintf(w, "document     %s\n\nAn operator of the federation proposes it:  bizra federation propose --document %s --operator-key FILE\nWhen it is in force, start each node:      bizra node --home %s\n",
-			path, shellWord(path), shellWord(filepath.Join(out, f.homes[0].name)))
+		fmt.Fprintf(w, "\nAn operator of the federation proposes it:  bizra federation propose --document %s --operator-key FILE\nWhen it is in force, start each node:      bizra node --home %s\n",
+			words.Shell(s.Document), words.Shell(filepath.Join(out, f.homes[0].Name)))
 	})
 }
 

@@ -47,7 +47,7 @@ func runFederationPropose(cmd *cobra.Command, _ []string) error {
 	}
 	if was.Digest() == next.Digest() {
 		note(cmd, "%s is in force already", path)
-		s := summarise(next)
+		s := summarise(next, "")
 		return show(cmd, s, s.writeTo)
 	}
 	if err := was.CheckSuccessor(next); err != nil {
@@ -61,45 +61,28 @@ func runFederationPropose(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if len(signed.Signatures) > 0 { // another operator wrote the document
-		if err := showChanges(cmd, c, was, next); err != nil {
-			return err
-		}
-		if agreed, err := agrees(cmd); err != nil || !agreed {
-			return err
+		showChanges(cmd, c, was, next)
+		if isTerminal(cmd.InOrStdin()) {
+			if agreed, err := confirm(cmd, "Approve these changes?", false); !agreed {
+				return err
+			}
 		}
 	}
 	return proposeDocument(cmd, c, was, next)
 }
 
 // showChanges prints what a document changes.
-func showChanges(cmd *cobra.Command, c *client.Client, was, next *federation.Document) error {
-	changes, err := constitutionChanges(was, next)
-	if err == nil {
-		_, err = fmt.Fprintln(cmd.ErrOrStderr(), strings.Join(append(regionChanges(was, next, copiedEntries(cmd.Context(), c)), changes), "\n"))
-	}
-	return err
-}
-
-// agrees asks the user to approve the changes, if there is a terminal.
-func agrees(cmd *cobra.Command) (bool, error) {
-	if !isTerminal(cmd.InOrStdin()) {
-		return true, nil
-	}
-	return confirm(cmd, "Approve these changes?", false)
+func showChanges(cmd *cobra.Command, c *client.Client, was, next *federation.Document) {
+	note(cmd, "%s", strings.Join(append(regionChanges(was, next, copiedEntries(cmd.Context(), c)), constitutionChanges(was, next)), "\n"))
 }
 
 // dialForDocument connects to a node and returns the federation document of its region.
 func dialForDocument(cmd *cobra.Command) (*client.Client, *federation.Document, error) {
-	reader, err := dial(cmd, readRetriesMax) // fails soon if no node runs
+	c, err := dialChecked(cmd)
 	if err != nil {
 		return nil, nil, err
 	}
-	defer reader.Close()
-	d, _, err := documentInForce(cmd, reader)
-	if err != nil {
-		return nil, nil, err
-	}
-	c, err := dial(cmd, submitRetriesMax)
+	d, _, err := documentInForce(cmd, c)
 	return c, d, err
 }
 
@@ -125,10 +108,7 @@ func proposeDocument(cmd *cobra.Command, c *client.Client, was, next *federation
 	if err != nil {
 		return err
 	}
-	r, err := operateAs(cmd.Context(), cmd, c, key, action, map[string]any{"version": next.Version, "digest": digest},
-		func(ctx context.Context, p *client.Proof) (*client.Receipt, error) {
-			return c.Adopt(ctx, next.Canonical(), p.Canonical())
-		})
+	r, err := operateAs(cmd.Context(), cmd, c, key, action, map[string]any{"version": next.Version, "digest": digest}, next.Canonical())
 	if err != nil {
 		return err
 	}
@@ -166,7 +146,6 @@ lists the proposals. The first digits of a digest are enough. If an operator app
 }
 
 func runFederationApprove(cmd *cobra.Command, args []string) error {
-	yes := boolFlag(cmd, "yes")
 	c, was, err := dialForDocument(cmd)
 	if err != nil {
 		return err
@@ -182,16 +161,11 @@ func runFederationApprove(cmd *cobra.Command, args []string) error {
 	if err := was.CheckSuccessor(next); err != nil {
 		return fmt.Errorf("document %s cannot follow the one in force: %w", args[0], err)
 	}
-	if !yes {
-		if err := showChanges(cmd, c, was, next); err != nil {
-			return err
-		}
-		if !isTerminal(cmd.InOrStdin()) {
-			return usagef("these are the changes; approve them with --yes")
-		}
-		if agreed, err := agrees(cmd); err != nil || !agreed {
-			return err
-		}
+	if !boolFlag(cmd, "yes") {
+		showChanges(cmd, c, was, next)
+	}
+	if agreed, err := agree(cmd, "Approve these changes?", usagef("these are the changes; approve them with --yes")); !agreed {
+		return err
 	}
 	return proposeDocument(cmd, c, was, next)
 }

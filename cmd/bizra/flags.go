@@ -1,7 +1,8 @@
 package main
 
 import (
-	"fmt"
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -10,29 +11,32 @@ import (
 
 // These functions return the value of a flag. Each command declares its flags, so a missing one is a bug.
 
-func boolFlag(cmd *cobra.Command, name string) bool   { return declared(cmd.Flags().GetBool, name) }
-func intFlag(cmd *cobra.Command, name string) int     { return declared(cmd.Flags().GetInt, name) }
-func int64Flag(cmd *cobra.Command, name string) int64 { return declared(cmd.Flags().GetInt64, name) }
-func uintFlag(cmd *cobra.Command, name string) uint64 { return declared(cmd.Flags().GetUint64, name) }
+func boolFlag(cmd *cobra.Command, name string) bool   { return must(cmd.Flags().GetBool(name)) }
+func intFlag(cmd *cobra.Command, name string) int     { return must(cmd.Flags().GetInt(name)) }
+func int64Flag(cmd *cobra.Command, name string) int64 { return must(cmd.Flags().GetInt64(name)) }
+func uintFlag(cmd *cobra.Command, name string) uint64 { return must(cmd.Flags().GetUint64(name)) }
 
 func floatFlag(cmd *cobra.Command, name string) float64 {
-	return declared(cmd.Flags().GetFloat64, name)
+	return must(cmd.Flags().GetFloat64(name))
 }
 
 func durationFlag(cmd *cobra.Command, name string) time.Duration {
-	return declared(cmd.Flags().GetDuration, name)
+	return must(cmd.Flags().GetDuration(name))
 }
 
-// listFlag returns the values of a repeatable flag.
+// listFlag returns the values of a repeatable flag, or the only value of another flag.
 func listFlag(cmd *cobra.Command, name string) []string {
-	list, _ := cmd.Flags().Lookup(name).Value.(pflag.SliceValue)
-	return list.GetSlice()
+	value := cmd.Flags().Lookup(name).Value
+	if list, ok := value.(pflag.SliceValue); ok {
+		return list.GetSlice()
+	}
+	return []string{value.String()}
 }
 
-func declared[T any](get func(name string) (T, error), name string) T {
-	value, err := get(name)
+// must returns the result of a call that fails only because of a bug.
+func must[T any](value T, err error) T {
 	if err != nil {
-		panic(fmt.Sprintf("read --%s: %v", name, err))
+		panic(err)
 	}
 	return value
 }
@@ -45,22 +49,49 @@ func textFlag(cmd *cobra.Command, name string) string {
 	return ""
 }
 
-const neededAnnotation = "needed"
+// checkFirst adds a check of the command line. The checks run in this order before the command does.
+func checkFirst(c *cobra.Command, check func() error) {
+	earlier := c.PreRunE
+	c.PreRunE = func(cmd *cobra.Command, args []string) error {
+		if earlier != nil {
+			if err := earlier(cmd, args); err != nil {
+				return err
+			}
+		}
+		return check()
+	}
+}
+
+// restrict refuses a command line that sets a flag to a value that is not valid. rule tells the user what is valid.
+func restrict[T any](c *cobra.Command, name string, value *T, rule string, valid func(T) bool) {
+	checkFirst(c, func() error {
+		if !c.Flags().Changed(name) || valid(*value) {
+			return nil
+		}
+		if text, isText := any(*value).(string); isText {
+			return usagef("--%s %q: %s", name, text, rule)
+		}
+		return usagef("--%s %v: %s", name, *value, rule)
+	})
+}
+
+func between[T cmp.Ordered](least, most T) func(T) bool {
+	return func(v T) bool { return least <= v && v <= most }
+}
+
+func atLeast[T cmp.Ordered](least T) func(T) bool { return func(v T) bool { return least <= v } }
+
+func oneOf[T comparable](values ...T) func(T) bool {
+	return func(v T) bool { return slices.Contains(values, v) }
+}
 
 // neededFlag declares a flag without which the command cannot run. what tells the user what to give.
 func neededFlag(c *cobra.Command, name, usage, what string) {
 	c.Flags().String(name, "", usage)
-	_ = c.Flags().SetAnnotation(name, neededAnnotation, []string{what}) // the flag was just added
-}
-
-// checkNeeded returns an error if a flag from [neededFlag] is missing.
-func checkNeeded(cmd *cobra.Command, _ []string) (err error) {
-	cmd.Flags().VisitAll(func(f *pflag.Flag) {
-		if what := f.Annotations[neededAnnotation]; len(what) > 0 && err == nil {
-			_, err = need(cmd, f.Name, what[0])
-		}
+	checkFirst(c, func() error {
+		_, err := need(c, name, what)
+		return err
 	})
-	return err
 }
 
 // need returns the value of a flag that some uses of a command require.

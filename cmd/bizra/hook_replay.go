@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -38,15 +37,11 @@ func runHookTest(cmd *cobra.Command, args []string) (err error) {
 	if err != nil {
 		return err
 	}
-	in := cmd.InOrStdin()
-	if args[0] != "-" {
-		f, err := os.Open(args[0])
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		in = f
+	in, err := openInput(cmd, args[0])
+	if err != nil {
+		return err
 	}
+	defer in.Close()
 	out := bufio.NewWriter(cmd.OutOrStdout())
 	defer func() { err = errors.Join(err, out.Flush()) }()
 	unread, err := replayTo(out, cmd.ErrOrStderr(), hook.NewJudge(policy), in)

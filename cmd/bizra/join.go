@@ -21,7 +21,6 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/hook"
 	"github.com/bizra/bizra/internal/durable"
-	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/userservice"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -141,22 +140,22 @@ goes back to the ledger of this machine, with your own rules.`,
 }
 
 func runJoin(cmd *cobra.Command, args []string) error {
-	home, err := changeUserHome()
+	dir, err := changeUserHome()
 	if err != nil {
 		return err
 	}
-	if !home.hasRegion() {
+	if !dir.hasRegion() {
 		return errors.New("your agents are not governed yet: run `bizra up` first")
 	}
-	now, err := home.team()
+	now, err := dir.team()
 	if err != nil && !boolFlag(cmd, "leave") {
 		return err
 	}
-	records, err := hook.Open(string(home))
+	home, err := dir.open(cmd.Context())
 	if err != nil {
 		return err
 	}
-	config := records.Config
+	config := home.records.Config
 	config.Name = cmp.Or(textFlag(cmd, "name"), config.Name)
 	if err := config.Validate(); err != nil {
 		return &usageError{err}
@@ -179,7 +178,7 @@ func runJoin(cmd *cobra.Command, args []string) error {
 	if now != nil {
 		return fmt.Errorf("you are in region %s: run `bizra join --leave` first", now.name())
 	}
-	rules, err := records.Policy()
+	rules, err := home.records.Policy()
 	if err != nil {
 		return err
 	}
@@ -197,12 +196,8 @@ func runJoin(cmd *cobra.Command, args []string) error {
 
 // renameInTeam gives this machine another name in the region that it has joined, and shows the region. A region accepts a key
 // under one name only, so this machine and its agents also get new keys.
-func (h userHome) renameInTeam(cmd *cobra.Command, t *team, name string) error {
-	records, err := hook.Open(string(h))
-	if err != nil {
-		return err
-	}
-	if name != records.Config.Name {
+func (h *installation) renameInTeam(cmd *cobra.Command, t *team, name string) error {
+	if name != h.records.Config.Name {
 		if _, err := h.move(cmd, t.keyName(), t.keyName(), name, h.makeTeamKey); err != nil {
 			return err
 		}
@@ -221,13 +216,9 @@ func askRegion(ctx context.Context, address string) (*team, error) {
 	if _, err := p2p.ParseAddress(address); err != nil {
 		return nil, &usageError{err}
 	}
-	key, err := pci.GenerateKey()
+	h, err := newHost(newKey())
 	if err != nil {
 		return nil, err
-	}
-	h, err := p2p.NewHost(p2p.Config{Key: key, Version: programVersion()})
-	if err != nil {
-		return nil, fmt.Errorf("start libp2p: %w", err)
 	}
 	defer h.Close()
 	joined, err := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: []string{address}, Once: true})
@@ -239,14 +230,7 @@ func askRegion(ctx context.Context, address string) (*team, error) {
 
 // makeTeamKey creates the key of this machine, or replaces it.
 func (h userHome) makeTeamKey() error {
-	if err := os.Remove(h.path(fileTeamKey)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	key, err := pci.GenerateKey()
-	if err != nil {
-		return err
-	}
-	return saveKey(key, h.path(fileTeamKey))
+	return errors.Join(durable.RemoveIfExists(h.path(fileTeamKey)), saveKey(newKey(), h.path(fileTeamKey)))
 }
 
 func (h userHome) saveTeam(t *team) error {
@@ -255,15 +239,11 @@ func (h userHome) saveTeam(t *team) error {
 			return err
 		}
 	}
-	text, err := json.MarshalIndent(t, "", "  ")
-	if err != nil {
-		return err
-	}
-	return durable.Create(h.path(fileTeam), append(text, '\n'), homeFileMode)
+	return durable.Create(h.path(fileTeam), append(must(json.MarshalIndent(t, "", "  ")), '\n'), homeFileMode)
 }
 
 // leave returns to this machine's own region.
-func (h userHome) leave(cmd *cobra.Command, now *team) error {
+func (h *installation) leave(cmd *cobra.Command, now *team) error {
 	if now == nil && !exists(h.path(fileTeam)) {
 		return errors.New("you have not joined a region: your records are kept by this machine")
 	}
@@ -281,58 +261,35 @@ func (h userHome) leave(cmd *cobra.Command, now *team) error {
 
 // move stops the service, moves the records to another region, and starts the service again. change sets the new region.
 // name is the new name of this machine; "" keeps the old one.
-func (h userHome) move(cmd *cobra.Command, from, to, name string, change func() error) (unsent int, err error) {
-	ctx := cmd.Context()
-	service, err := userservice.Find(ctx, h.service())
-	if err != nil {
+func (h *installation) move(cmd *cobra.Command, from, to, name string, change func() error) (unsent int, err error) {
+	if err := h.manager.Stop(cmd.Context()); err != nil {
 		return 0, err
 	}
-	if err := service.Stop(ctx); err != nil {
-		return 0, err
-	}
-	defer func() { // even after an error, otherwise records would never be submitted
-		serr := service.Start(ctx, false)
-		if serr == nil {
-			serr = h.awaitService(ctx, service)
-		}
-		err = errors.Join(err, serr)
-	}()
-	return h.moveRecords(ctx, from, to, name, change)
+	unsent, err = h.moveRecords(cmd.Context(), from, to, name, change)
+	return unsent, errors.Join(err, h.start(cmd, false)) // even after an error, otherwise records would never be submitted
 }
 
 // moveRecords does the part of move for which no service may run.
-func (h userHome) moveRecords(ctx context.Context, from, to, name string, change func() error) (unsent int, err error) {
+func (h *installation) moveRecords(ctx context.Context, from, to, name string, change func() error) (unsent int, err error) {
 	release, err := userservice.Lock(h.path(fileServiceLock))
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, release()) }()
-	records, err := hook.Open(string(h))
+	err = h.withLedger(ctx, slog.New(slog.DiscardHandler), func(ctx context.Context) (err error) {
+		ctx, cancel := context.WithTimeout(ctx, closeWithin)
+		defer cancel()
+		unsent, err = h.records.Move(ctx, from, to, func(c *hook.Config) { c.Name = cmp.Or(name, c.Name) })
+		return err
+	})
 	if err != nil {
-		return 0, err
-	}
-	old, err := h.openLedger(ctx, slog.New(slog.DiscardHandler))
-	if err != nil {
-		return 0, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, closeWithin)
-	defer cancel()
-	if err = old.await(ctx); err == nil {
-		unsent, err = records.Move(ctx, from, to, func(c *hook.Config) { c.Name = cmp.Or(name, c.Name) })
-	}
-	if err := errors.Join(err, old.Close()); err != nil {
 		return unsent, err
 	}
 	return unsent, change()
 }
 
 // showTeam prints where records go. If the region does not know all agents of this machine, it also prints what an operator must do.
-func (h userHome) showTeam(cmd *cobra.Command, t *team) error {
-	c, err := client.New(client.Config{URLs: []string{h.url()}, RetriesMax: -1})
-	if err != nil {
-		return err
-	}
-	defer c.Close()
+func (h *installation) showTeam(cmd *cobra.Command, t *team) error {
 	result := struct {
 		Region       string   `json:"region"`
 		Federation   string   `json:"federation"`
@@ -345,7 +302,7 @@ func (h userHome) showTeam(cmd *cobra.Command, t *team) error {
 	}
 	when, until := ", but an operator there must register a key:", "you cannot approve calls"
 	for i, a := range agents {
-		known, err := c.Agent(cmd.Context(), a.id)
+		known, err := h.client.Agent(cmd.Context(), a.id)
 		if err != nil && !errors.Is(err, client.ErrNotFound) {
 			result.Problem = err.Error()
 		}
@@ -386,21 +343,13 @@ To see the calls of the whole team, ask an operator for a server's URL and a tok
 `
 
 // approverUnregistered reports whether the user has joined a region that does not know the user's approver key.
-func (h userHome) approverUnregistered(ctx context.Context) (bool, error) {
-	joined, err := h.team()
-	if err != nil || joined == nil || !exists(h.path(hook.FileApprover)) {
-		return false, err
+func (h *installation) approverUnregistered(ctx context.Context) (bool, error) {
+	joined, err1 := h.team()
+	public, found, err2 := h.approver()
+	if joined == nil || !found {
+		return false, errors.Join(err1, err2)
 	}
-	public, err := keyfile.PublicKey(h.path(hook.FileApprover))
-	if err != nil {
-		return false, err
-	}
-	c, err := client.New(client.Config{URLs: []string{h.url()}, RetriesMax: -1, AttemptTimeout: reachWithin})
-	if err != nil {
-		return false, err
-	}
-	defer c.Close()
-	_, err = c.Agent(ctx, approverID(public))
+	_, err := h.client.Agent(ctx, approverID(public))
 	return errors.Is(err, client.ErrNotFound), nil // if the region does not answer, `bizra status` says so
 }
 
@@ -413,34 +362,27 @@ func userName() string {
 }
 
 // teamAgents returns the agents to register: this machine, which opens the connection, and the agents that sign proofs.
-func (h userHome) teamAgents(ctx context.Context) ([]newAgent, error) {
-	records, err := hook.Open(string(h))
-	if err != nil {
-		return nil, err
-	}
+func (h *installation) teamAgents(ctx context.Context) ([]newAgent, error) {
 	key, err := pci.LoadKey(h.path(fileTeamKey))
 	if err != nil {
 		return nil, fmt.Errorf("read the key of this machine: %w", err)
 	}
-	agents := []newAgent{{id: records.Config.Name, key: key.Public()}}
+	agents := []newAgent{{id: h.records.Config.Name, key: key.Public()}}
 	clis, err := h.findGoverned(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, c := range clis {
-		id := records.AgentID(c.Name)
-		key, err := records.Key(id)
+		id := h.records.AgentID(c.Name)
+		key, err := h.records.Key(id)
 		if err != nil {
 			return nil, err
 		}
 		agents = append(agents, newAgent{id: id, key: key.Public()})
 	}
-	if path := h.path(hook.FileApprover); exists(path) {
-		public, err := keyfile.PublicKey(path)
-		if err != nil {
-			return nil, err
-		}
+	public, found, err := h.approver()
+	if found {
 		agents = append(agents, newAgent{approverID(public), public, true})
 	}
-	return agents, nil
+	return agents, err
 }

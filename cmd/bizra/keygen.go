@@ -32,10 +32,7 @@ keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) 
 			if err != nil {
 				return err
 			}
-			key, err := pci.GenerateKey()
-			if err != nil {
-				return err
-			}
+			key := newKey()
 			if err := saveKey(key, out); err != nil {
 				return err
 			}
@@ -63,9 +60,14 @@ func saveKey(key *pci.PrivateKey, path string) error {
 }
 
 // openKeyFile opens a key file of any kind. See [keyfile.Open].
-func openKeyFile(path string) (pci.Signer, error) {
-	return keyfile.Open(path, func() ([]byte, error) { return askPassphrase("passphrase of " + tilde(path) + ": ") })
+func openKeyFile(path string) (pci.Signer, error) { return keyfile.Open(path, passphraseOf(path)) }
+
+func passphraseOf(path string) func() ([]byte, error) {
+	return func() ([]byte, error) { return askPassphrase("passphrase of " + tilde(path) + ": ") }
 }
+
+// newKey returns a new key. Go's source of randomness never fails.
+func newKey() *pci.PrivateKey { return must(pci.GenerateKey()) }
 
 // openKey opens the key file in a flag.
 func openKey(cmd *cobra.Command, flag, what string) (pci.Signer, error) {

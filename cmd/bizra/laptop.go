@@ -10,7 +10,6 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -55,7 +54,11 @@ func wantsLaptop(cmd *cobra.Command) (userHome, bool) {
 }
 
 func runLaptopStatus(cmd *cobra.Command, home userHome) error {
-	s, err := home.status(cmd)
+	in, err := home.open(cmd.Context())
+	if err != nil {
+		return err
+	}
+	s, err := in.status(cmd.Context())
 	if err != nil {
 		return err
 	}
@@ -66,21 +69,15 @@ func runLaptopStatus(cmd *cobra.Command, home userHome) error {
 	return newLogPrinter(cmd).list(s.Calls...)
 }
 
-func (h userHome) status(cmd *cobra.Command) (*laptopStatus, error) {
-	ctx := cmd.Context()
-	s := &laptopStatus{Home: string(h), Process: userservice.Running(h.path(fileServiceLock)), Region: localRegion, Governed: []string{}, Ungoverned: []string{}}
+func (h *installation) status(ctx context.Context) (*laptopStatus, error) {
+	s := &laptopStatus{Home: string(h.userHome), Log: h.manager.Log(), Process: userservice.Running(h.path(fileServiceLock)), Region: localRegion, Governed: []string{}, Ungoverned: []string{}}
 	s.Stopped = s.Process == 0 && exists(h.path(fileStopped))
 	for _, name := range []string{"bizra-judge", "bizra-hook"} {
 		if _, err := exec.LookPath(h.path(dirPrograms, name)); err != nil && !s.Stopped {
 			s.HookBroken = h.path(dirPrograms, name)
 		}
 	}
-	service, err := userservice.Find(ctx, h.service())
-	if err != nil {
-		return nil, err
-	}
-	s.Restarts, _ = service.Restarts(ctx)
-	s.Log = service.Log()
+	s.Restarts, _ = h.manager.Restarts(ctx)
 	clis, err := h.findGoverned(ctx)
 	if err != nil {
 		return nil, err
@@ -106,26 +103,20 @@ func (h userHome) status(cmd *cobra.Command) (*laptopStatus, error) {
 		s.Joined, s.Region, s.Federation = true, joined.Region, joined.parsed.Name
 	}
 	if s.Process != 0 {
-		s.askNode(cmd, h)
+		s.askNode(ctx, h.client)
 	}
 	if s.Process != 0 && s.Problem == "" {
 		if s.NoApproval, err = h.approverUnregistered(ctx); err != nil {
 			return nil, err
 		}
 	}
-	err = s.readRecords(ctx, h)
+	err = s.readRecords(ctx, h.records)
 	return s, err
 }
 
 // askNode reads the size of the ledger from the node.
-func (s *laptopStatus) askNode(cmd *cobra.Command, h userHome) {
-	c, err := client.New(client.Config{URLs: []string{h.url()}, RetriesMax: -1, AttemptTimeout: 5 * time.Second})
-	if err != nil {
-		s.Problem = err.Error()
-		return
-	}
-	defer c.Close()
-	n, err := c.Status(cmd.Context())
+func (s *laptopStatus) askNode(ctx context.Context, c *client.Client) {
+	n, err := c.Status(ctx)
 	switch {
 	case err != nil:
 		s.Problem = err.Error()
@@ -139,11 +130,7 @@ func (s *laptopStatus) askNode(cmd *cobra.Command, h userHome) {
 	}
 }
 
-func (s *laptopStatus) readRecords(ctx context.Context, h userHome) error {
-	records, err := hook.Open(string(h))
-	if err != nil {
-		return err
-	}
+func (s *laptopStatus) readRecords(ctx context.Context, records *hook.Home) error {
 	of, err := records.Status()
 	if err != nil {
 		return err
@@ -185,12 +172,7 @@ func (s *laptopStatus) writeTo(w io.Writer) {
 		line("hook", "NOT working, so calls of your agents are blocked: %s is missing or not executable", tilde(s.HookBroken))
 		line("", "run `make up` in the folder that you built bizra in, or `bizra down` to stop guarding")
 	}
-	switch {
-	case len(s.Governed) == 0:
-		line("governed", "nothing")
-	default:
-		line("governed", "%s", strings.Join(s.Governed, ", "))
-	}
+	line("governed", "%s", cmp.Or(strings.Join(s.Governed, ", "), "nothing"))
 	if len(s.Ungoverned) > 0 && !s.Stopped {
 		line("", "NOT %s: run `bizra up`", strings.Join(s.Ungoverned, ", "))
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -44,7 +43,7 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
   bizra log -f --folder ~/shop
   bizra log show 1      # the newest`,
 		newLogShowCommand(), newLogAgentsCommand())
-	c.RunE = runLog
+	c.RunE = withCalls(runLog)
 	addCallFilters(c)
 	f := c.Flags()
 	f.Bool("denied", false, "only calls that were stopped or wait for a person")
@@ -64,7 +63,8 @@ func addCallFilters(c *cobra.Command) {
 	f.String("agent", "", "only calls of this agent CLI, such as claude, or agent_id")
 	f.String("person", "", "only calls of agents for which this person is responsible")
 	f.String("effect", "", "only calls whose effects have these words, such as delete, secret or production")
-	f.String("decision", "", "only calls with this decision: "+strings.Join(client.CallDecisions(), ", "))
+	decisions := strings.Join(client.CallDecisions(), ", ")
+	restrict(c, "decision", f.String("decision", "", "only calls with this decision: "+decisions), "it must be one of "+decisions, oneOf(append(client.CallDecisions(), "")...))
 	f.String("by", "", "only calls that this person approved; \"click\" means in the agent CLI")
 	f.String("tool", "", "only calls of this tool, such as Bash")
 	f.String("session", "", "only calls in this session of the ledger")
@@ -73,35 +73,32 @@ func addCallFilters(c *cobra.Command) {
 	addTokenFlag(c)
 }
 
-func callQuery(cmd *cobra.Command) (q client.ActivityQuery, err error) {
+// callQuery returns the query from the filters on the command line.
+func callQuery(cmd *cobra.Command, from calls) (q client.ActivityQuery, err error) {
 	text := func(name string) string { return textFlag(cmd, name) }
 	q = client.ActivityQuery{Agent: text("agent"), Person: text("person"), Effect: text("effect"), Decision: text("decision"), By: text("by"), Tool: text("tool"),
 		Session: text("session"), Text: text("text")}
-	if q.Since, err = parseTime("since", text("since"), time.Now()); err != nil {
-		return q, err
-	}
-	if q.Until, err = parseTime("until", text("until"), time.Now()); err != nil {
-		return q, err
-	}
-	if q.Decision != "" && !slices.Contains(client.CallDecisions(), q.Decision) {
-		return q, usagef("--decision %q: it must be one of %s", q.Decision, strings.Join(client.CallDecisions(), ", "))
+	for name, at := range map[string]*time.Time{"since": &q.Since, "until": &q.Until} {
+		if *at, err = words.ParseTime(text(name), time.Now()); err != nil && text(name) != "" {
+			return q, usagef("--%s: %w", name, err)
+		}
 	}
 	if c := agentcli.Lookup(q.Agent); c != nil {
 		q.Agent = c.Agent
+	} else if _, local := from.(*localCalls); local && q.Agent != "" { // the name may be misspelt
+		known, err := from.List(cmd.Context(), client.ActivityQuery{Agent: q.Agent, Limit: 1})
+		if err == nil && len(known.Calls) == 0 {
+			err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra log agents`", q.Agent, agentcli.Names())
+		}
+		return q, err
 	}
 	return q, nil
 }
 
-// checkAgent returns an error if this machine has no calls of the agent that the user named, because the name may be misspelt.
-func checkAgent(ctx context.Context, from calls, agent string) error {
-	if _, local := from.(*localCalls); !local || agent == "" || agentcli.Lookup(agent) != nil {
-		return nil
-	}
-	known, err := from.List(ctx, client.ActivityQuery{Agent: agent, Limit: 1})
-	if err == nil && len(known.Calls) == 0 {
-		err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra log agents`", agent, agentcli.Names())
-	}
-	return err
+// localTime parses the time of a call. If it is not valid, the result is the zero time.
+func localTime(text string) time.Time {
+	at, _ := time.Parse(time.RFC3339, text)
+	return at.Local()
 }
 
 // logFilter selects calls by criteria that the index does not support.
@@ -112,17 +109,14 @@ type logFilter struct {
 }
 
 func newLogFilter(cmd *cobra.Command) (f logFilter, err error) {
-	text := func(name string) string { return textFlag(cmd, name) }
-	f.denied, f.wouldDeny = text("denied") == "true", text("would-deny") == "true"
-	if f.grep, err = regexp.Compile(text("grep")); err != nil {
+	f.denied, f.wouldDeny = boolFlag(cmd, "denied"), boolFlag(cmd, "would-deny")
+	if f.grep, err = regexp.Compile(textFlag(cmd, "grep")); err != nil {
 		return f, usagef("--grep: %v", err)
 	}
-	if folder := text("folder"); folder != "" {
-		if f.folder, err = filepath.Abs(folder); err != nil {
-			return f, err
-		}
+	if folder := textFlag(cmd, "folder"); folder != "" {
+		f.folder, err = filepath.Abs(folder)
 	}
-	return f, nil
+	return f, err
 }
 
 func (f *logFilter) selects(c *client.Call) bool {
@@ -133,26 +127,6 @@ func (f *logFilter) selects(c *client.Call) bool {
 		return false
 	}
 	return f.grep.MatchString(c.Command) || f.grep.MatchString(c.Rule) || f.grep.MatchString(c.Message)
-}
-
-// parseTime parses a flag with a local time, or with a duration before now, such as 2h or 3d.
-func parseTime(flag, text string, now time.Time) (time.Time, error) {
-	if text == "" {
-		return time.Time{}, nil
-	}
-	at, err := words.ParseTime(text, now)
-	if err != nil {
-		return at, usagef("--%s: %w", flag, err)
-	}
-	return at, nil
-}
-
-func timeOf(c *client.Call) time.Time {
-	at, err := time.Parse(time.RFC3339, c.At)
-	if err != nil {
-		return time.Time{}
-	}
-	return at.Local()
 }
 
 func noteNoCalls(cmd *cobra.Command) {
@@ -167,8 +141,8 @@ func noteNoCalls(cmd *cobra.Command) {
 
 const followEvery = 300 * time.Millisecond
 
-func runLog(cmd *cobra.Command, _ []string) (err error) {
-	q, err := callQuery(cmd)
+func runLog(cmd *cobra.Command, from calls, _ []string) error {
+	q, err := callQuery(cmd, from)
 	if err != nil {
 		return err
 	}
@@ -179,14 +153,6 @@ func runLog(cmd *cobra.Command, _ []string) (err error) {
 	last := intFlag(cmd, "last")
 	if last < 0 {
 		return usagef("-n %d: it must be 0 or more", last)
-	}
-	from, err := openCalls(cmd)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, from.Close()) }()
-	if err := checkAgent(cmd.Context(), from, q.Agent); err != nil {
-		return err
 	}
 	chosen, more, err := newest(cmd.Context(), from, q, &filter, last)
 	if err != nil {
@@ -249,19 +215,13 @@ func newest(ctx context.Context, from calls, q client.ActivityQuery, filter *log
 		if err != nil {
 			return nil, false, err
 		}
-		for _, c := range page.Calls {
-			if !filter.selects(&c) {
-				continue
-			}
-			if last > 0 && len(chosen) == last {
-				slices.Reverse(chosen)
-				return chosen, true, nil
-			}
-			chosen = append(chosen, c)
+		chosen = append(chosen, slices.DeleteFunc(page.Calls, func(c client.Call) bool { return !filter.selects(&c) })...)
+		if more = last > 0 && len(chosen) > last; more {
+			chosen = chosen[:last]
 		}
-		if q.Before = page.Next; q.Before == 0 {
+		if q.Before = page.Next; more || q.Before == 0 {
 			slices.Reverse(chosen)
-			return chosen, false, nil
+			return chosen, more, nil
 		}
 	}
 }
@@ -326,10 +286,9 @@ func (p *logPrinter) list(calls ...client.Call) error {
 		}
 		p.row("ID", "TIME", folder, "AGENT", "COMMAND", "EFFECT", "DECISION", "RULE")
 	}
-	now := time.Now()
 	for i := range calls {
 		c := &calls[i]
-		p.row(cmp.Or(c.Approve, c.ID), shortTime(timeOf(c), now), cmp.Or(shortFolder(c.Folder), words.Machine(c)), cmp.Or(c.Agent, c.AgentID), commandOf(c), mainEffect(c), outcome(c), c.Rule)
+		p.row(cmp.Or(c.Approve, c.ID), shortTime(c.At), cmp.Or(shortFolder(c.Folder), words.Machine(c)), cmp.Or(c.Agent, c.AgentID), cmp.Or(c.Command, c.Tool), mainEffect(c), outcome(c), c.Rule)
 	}
 	if first {
 		p.table.fit(p.width)
@@ -351,8 +310,9 @@ func (p *logPrinter) row(id, time, folder, agent, command, effect, decision, rul
 }
 
 // shortTime omits the date if it is today.
-func shortTime(at, now time.Time) string {
-	if at.Format(time.DateOnly) == now.Format(time.DateOnly) {
+func shortTime(text string) string {
+	at := localTime(text)
+	if at.Format(time.DateOnly) == time.Now().Format(time.DateOnly) {
 		return at.Format(time.TimeOnly)
 	}
 	return at.Format("Jan _2 15:04")
@@ -361,9 +321,6 @@ func shortTime(at, now time.Time) string {
 const folderShownMax = 20
 
 func shortFolder(path string) string { return cutFront(tilde(path), folderShownMax) }
-
-// commandOf returns the call in one line. Calls from a region have only the tool.
-func commandOf(c *client.Call) string { return cmp.Or(c.Command, c.Tool) }
 
 func mainEffect(c *client.Call) string {
 	if c.Main == nil {
@@ -399,17 +356,9 @@ func newLogAgentsCommand() *cobra.Command {
 		Long: `agents lists the agents whose calls the filters select, those with most calls first.`,
 		Example: `  bizra log agents --effect production --since 7d
   bizra log agents --decision stopped --node http://10.0.0.7:8420 --token "$TOKEN"`,
-		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			q, err := callQuery(cmd)
+		RunE: withCalls(func(cmd *cobra.Command, from calls, _ []string) error {
+			q, err := callQuery(cmd, from)
 			if err != nil {
-				return err
-			}
-			from, err := openCalls(cmd)
-			if err != nil {
-				return err
-			}
-			defer func() { err = errors.Join(err, from.Close()) }()
-			if err := checkAgent(cmd.Context(), from, q.Agent); err != nil {
 				return err
 			}
 			agents, err := from.Agents(cmd.Context(), q)
@@ -425,12 +374,12 @@ func newLogAgentsCommand() *cobra.Command {
 				t.add("AGENT", "PERSON", "CALLS", "STOPPED", "WAITING", "LAST")
 				for _, a := range agents {
 					t.add(a.AgentID, a.Person, strconv.FormatInt(a.Calls, 10), strconv.FormatInt(a.Stopped, 10), strconv.FormatInt(a.Waiting, 10),
-						shortTime(timeOf(&client.Call{At: a.Last}), time.Now()))
+						shortTime(a.Last))
 				}
 				t.fit(terminalWidth(cmd.OutOrStdout()))
 				fmt.Fprint(w, t.text())
 			})
-		}}
+		})}
 	addCallFilters(c)
 	return c
 }

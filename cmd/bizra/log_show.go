@@ -25,12 +25,7 @@ func newLogShowCommand() *cobra.Command {
 		Long: `show prints what one call would do, the decision and its reason, who approved it, its place in the ledger, which regions
 have confirmed it, and how to verify that. With --node, N is the index of the call's entry.`,
 		Example: "  bizra log show 1",
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			from, err := openCalls(cmd)
-			if err != nil {
-				return err
-			}
-			defer func() { err = errors.Join(err, from.Close()) }()
+		RunE: withCalls(func(cmd *cobra.Command, from calls, args []string) error {
 			c, err := from.Named(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -61,7 +56,7 @@ have confirmed it, and how to verify that. With --node, N is the index of the ca
 			}
 			s.askRegion(cmd)
 			return show(cmd, s, s.writeTo)
-		}}
+		})}
 	addNodeFlag(c)
 	addTokenFlag(c)
 	return c
@@ -157,7 +152,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 			}
 		}
 	}
-	line("call", "%s, %s", s.ID, timeOf(s.Call).Format("2006-01-02 15:04:05 MST"))
+	line("call", "%s, %s", s.ID, localTime(s.At).Format("2006-01-02 15:04:05 MST"))
 	line("agent", "%s, for %s", s.AgentID, cmp.Or(s.Person, "-"))
 	line("subagent", "%s", s.Subagent)
 	line("folder", "%s", tilde(s.Folder))

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -32,10 +31,7 @@ func newMarketShowCommand() *cobra.Command {
 	return readFlags(&cobra.Command{Use: "show", Short: "Show the state of the market", Args: takes(), Example: "  bizra market show\n  bizra market show --json",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Market, error) {
 			m, err := c.Market(cmd.Context())
-			if errors.Is(err, client.ErrNotFound) {
-				err = errors.New("the region has no market: an operator can create one with `bizra federation amend --market-supply`")
-			}
-			return m, err
+			return m, ifNotFound(err, "the region has no market: an operator can create one with `bizra federation amend --market-supply`")
 		}, printMarket)})
 }
 
@@ -65,13 +61,10 @@ func newMarketHoldersCommand() *cobra.Command {
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.Holders, error) {
 			if len(args) == 1 {
 				h, err := c.Holder(cmd.Context(), args[0])
-				if errors.Is(err, client.ErrNotFound) {
-					err = fmt.Errorf("owner %q has nothing in the market: `bizra market holders` lists all holders", args[0])
-				}
-				return &client.Holders{Holders: []client.Holder{*h}}, err
+				return &client.Holders{Holders: []client.Holder{*h}}, ifNotFound(err, "owner %q has nothing in the market: `bizra market holders` lists all holders", args[0])
 			}
 			all := &client.Holders{Holders: []client.Holder{}}
-			return all, eachPage(cmd, func(after string, limit int) (string, error) {
+			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
 				page, err := c.Holders(cmd.Context(), after, limit)
 				all.Holders, all.Next = append(all.Holders, page.Holders...), page.Next
 				return page.Next, err
@@ -112,21 +105,14 @@ func newMarketLicencesCommand() *cobra.Command {
 				}
 				from = page.Next
 			}
+			unitPrice := func(l client.Licence) float64 { return float64(l.Price) / float64(l.Quantity) }
 			slices.SortStableFunc(all.Licences, func(a, b client.Licence) int {
-				if a.Resource != b.Resource {
-					return strings.Compare(a.Resource, b.Resource)
-				}
-				return compareUnits(&a, &b)
+				return cmp.Or(strings.Compare(a.Resource, b.Resource), cmp.Compare(unitPrice(a), unitPrice(b)))
 			})
 			return all, nil
 		}, printLicences)})
 	c.Flags().String("resource", "", "list only licences for this resource")
 	return c
-}
-
-// compareUnits sorts licences by their price for a unit.
-func compareUnits(a, b *client.Licence) int {
-	return cmp.Compare(float64(a.Price)/float64(a.Quantity), float64(b.Price)/float64(b.Quantity))
 }
 
 func printLicences(w io.Writer, all *client.Licences) {
@@ -148,8 +134,8 @@ func newMarketEpochsCommand() *cobra.Command {
 	c := readFlags(&cobra.Command{Use: "epochs", Short: "List the hourly settlements, newest first", Args: takes(), Example: "  bizra market epochs --limit 24",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Epochs, error) {
 			all := &client.Epochs{Epochs: []client.Epoch{}}
-			return all, eachNumberedPage(cmd, 0, func(from int64, limit int) (*int64, error) {
-				page, err := c.Epochs(cmd.Context(), from, limit)
+			return all, eachPage(cmd, new(int64), func(from *int64, limit int) (*int64, error) {
+				page, err := c.Epochs(cmd.Context(), *from, limit)
 				all.Epochs, all.Next = append(all.Epochs, page.Epochs...), page.Next
 				return page.Next, err
 			})

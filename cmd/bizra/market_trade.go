@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"strconv"
 
@@ -19,36 +18,45 @@ func tradeFlags(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// creditsFlag reads an amount of credits from a flag. given is false if the flag is missing.
-func creditsFlag(cmd *cobra.Command, name string) (micro int64, given bool, err error) {
-	text := textFlag(cmd, name)
-	if text == "" {
-		return 0, false, nil
-	}
-	if micro, err = market.ParseCredits(text); err != nil {
-		return 0, true, usagef("--%s: %w", name, err)
-	}
-	return micro, true, nil
+// creditsFlag returns the amount in a flag from [addCreditsFlag]. given is false if the flag is missing.
+func creditsFlag(cmd *cobra.Command, name string) (micro int64, given bool) {
+	micro, err := market.ParseCredits(textFlag(cmd, name))
+	return micro, err == nil
 }
 
-func neededPrice(cmd *cobra.Command) (int64, error) {
-	price, given, err := creditsFlag(cmd, "price")
-	if err == nil && !given {
-		err = usagef("--price is missing: declare the price in credits at which you would sell the licence; you pay 5 %% of it in tax each hour")
-	}
-	return price, err
+// neededPrice adds a --price without which the command cannot run.
+func neededPrice(c *cobra.Command) *cobra.Command {
+	addCreditsFlag(c, "price", "`credits` at which you would sell it")
+	checkFirst(c, func() error {
+		_, err := need(c, "price", "declare the price in credits at which you would sell the licence; you pay 5 % of it in tax each hour")
+		return err
+	})
+	return c
 }
 
-// trade signs a market action with the agent's key in --key, and submits it.
-func trade(cmd *cobra.Command, c *client.Client, action string, data map[string]any) (*client.Receipt, error) {
+// creditsOrPrice returns the amount in a flag, or the present price of a licence if the flag is missing.
+func creditsOrPrice(cmd *cobra.Command, c *client.Client, name string, licence int64) (int64, error) {
+	if amount, given := creditsFlag(cmd, name); given {
+		return amount, nil
+	}
+	l, err := c.Licence(cmd.Context(), licence)
+	return l.Price, ifNotFound(err, "there is no licence %d: `bizra market licences` lists all licences", licence)
+}
+
+// trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for its result.
+func trade(cmd *cobra.Command, c *client.Client, action string, data map[string]any, describe func(*client.Trade) string) error {
 	signer, err := signerOf(cmd)
 	if err == nil && signer.Key == nil {
-		_, err = openKey(cmd, "key", "name the key file of an agent of the owner, such as builder.key")
+		_, err = need(cmd, "key", "name the key file of an agent of the owner, such as builder.key")
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return act(cmd.Context(), c, signer, action, data, submitTo(c))
+	r, err := act(cmd.Context(), c, signer, action, data, nil)
+	if err != nil {
+		return err
+	}
+	return done(cmd, r, "%s", describe(cmp.Or(r.Market, &client.Trade{})))
 }
 
 // onLicence makes a command that acts on the licence in its argument.
@@ -65,7 +73,7 @@ func onLicence(c *cobra.Command, step func(cmd *cobra.Command, c *client.Client,
 }
 
 func newMarketIssueCommand() *cobra.Command {
-	c := tradeFlags(&cobra.Command{Use: "issue RESOURCE UNITS --price CREDITS --key FILE", Short: "Get a licence for free units, at the region's price", Args: takes("a resource", "units"),
+	return neededPrice(tradeFlags(&cobra.Command{Use: "issue RESOURCE UNITS --price CREDITS --key FILE", Short: "Get a licence for free units, at the region's price", Args: takes("a resource", "units"),
 		Example: "  bizra market issue gpu 4 --price 20 --key builder.key --agent-id builder",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			if _, ok := market.ParseResource(args[0]); !ok {
@@ -75,88 +83,50 @@ func newMarketIssueCommand() *cobra.Command {
 			if err != nil || units < 1 {
 				return usagef("%q is not a number of units: it must be at least 1", args[1])
 			}
-			price, err := neededPrice(cmd)
-			if err != nil {
-				return err
-			}
-			r, err := trade(cmd, c, "market.issue", map[string]any{"resource": args[0], "quantity": units, "price_micro": price})
-			if err != nil {
-				return err
-			}
-			t := traded(r)
-			return done(cmd, r, "licence %d for %d units of %s is bought for %s credits and priced at %s", *t.Licence, units, args[0], credits(t.Paid), credits(price))
-		})})
-	c.Flags().String("price", "", "`credits` at which you would sell it")
-	return c
+			price, _ := creditsFlag(cmd, "price")
+			return trade(cmd, c, "market.issue", map[string]any{"resource": args[0], "quantity": units, "price_micro": price}, func(t *client.Trade) string {
+				return fmt.Sprintf("licence %d for %d units of %s is bought for %s credits and priced at %s", *cmp.Or(t.Licence, new(int64)), units, args[0], credits(t.Paid), credits(price))
+			})
+		})}))
 }
 
 func newMarketReassessCommand() *cobra.Command {
 	c := onLicence(&cobra.Command{Use: "reassess LICENCE --key FILE", Short: "Declare a new price for a licence, or renew it at the old one",
 		Example: "  bizra market reassess 7 --key builder.key --agent-id builder             # the same price for another day\n  bizra market reassess 7 --price 25 --key builder.key --agent-id builder"},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			price, given, err := creditsFlag(cmd, "price")
-			if err == nil && !given {
-				price, err = standing(cmd, c, number)
-			}
+			price, err := creditsOrPrice(cmd, c, "price", number)
 			if err != nil {
 				return err
 			}
-			r, err := trade(cmd, c, "market.reassess", map[string]any{"licence": number, "price_micro": price})
-			if err != nil {
-				return err
-			}
-			return done(cmd, r, "licence %d is priced at %s credits", number, credits(price))
+			return trade(cmd, c, "market.reassess", map[string]any{"licence": number, "price_micro": price}, func(*client.Trade) string {
+				return fmt.Sprintf("licence %d is priced at %s credits", number, credits(price))
+			})
 		})
-	c.Flags().String("price", "", "`credits` at which you would sell it (default: as before)")
+	addCreditsFlag(c, "price", "`credits` at which you would sell it (default: as before)")
 	return c
-}
-
-// standing returns the present price of a licence.
-func standing(cmd *cobra.Command, c *client.Client, number int64) (int64, error) {
-	l, err := c.Licence(cmd.Context(), number)
-	if errors.Is(err, client.ErrNotFound) {
-		return 0, fmt.Errorf("there is no licence %d: `bizra market licences` lists all licences", number)
-	}
-	if err != nil {
-		return 0, err
-	}
-	return l.Price, nil
 }
 
 func newMarketBuyCommand() *cobra.Command {
 	c := onLicence(&cobra.Command{Use: "buy LICENCE --price CREDITS --key FILE", Short: "Buy a licence from its holder, who cannot refuse",
 		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n  bizra market buy 7 --limit 30 --price 25 --key builder.key --agent-id builder"},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			price, err := neededPrice(cmd)
+			price, _ := creditsFlag(cmd, "price")
+			limit, err := creditsOrPrice(cmd, c, "limit", number)
 			if err != nil {
 				return err
 			}
-			limit, given, err := creditsFlag(cmd, "limit")
-			if err == nil && !given {
-				limit, err = standing(cmd, c, number)
-			}
-			if err != nil {
-				return err
-			}
-			r, err := trade(cmd, c, "market.buy", map[string]any{"licence": number, "limit_micro": limit, "price_micro": price})
-			if err != nil {
-				return err
-			}
-			return done(cmd, r, "licence %d is bought for %s credits and priced at %s", number, credits(traded(r).Paid), credits(price))
+			return trade(cmd, c, "market.buy", map[string]any{"licence": number, "limit_micro": limit, "price_micro": price}, func(t *client.Trade) string {
+				return fmt.Sprintf("licence %d is bought for %s credits and priced at %s", number, credits(t.Paid), credits(price))
+			})
 		})
-	c.Flags().String("price", "", "`credits` at which you would sell it")
-	c.Flags().String("limit", "", "maximum of `credits` to pay for it (default: its current price)")
+	addCreditsFlag(neededPrice(c), "limit", "maximum of `credits` to pay for it (default: its current price)")
 	return c
 }
 
 func newMarketReleaseCommand() *cobra.Command {
 	return onLicence(&cobra.Command{Use: "release LICENCE --key FILE", Short: "Give a licence back, without payment", Example: "  bizra market release 7 --key builder.key --agent-id builder"},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			r, err := trade(cmd, c, "market.release", map[string]any{"licence": number})
-			if err != nil {
-				return err
-			}
-			return done(cmd, r, "licence %d is given back", number)
+			return trade(cmd, c, "market.release", map[string]any{"licence": number}, func(*client.Trade) string { return fmt.Sprintf("licence %d is given back", number) })
 		})
 }
 
@@ -173,26 +143,23 @@ func newMarketPayCommand() *cobra.Command {
 				return usagef("give either --key FILE of an agent, whose owner pays, or --operator-key FILE to pay from the treasury")
 			}
 			data := map[string]any{"to": args[0], "amount_micro": amount}
-			const paid = "%s credits are paid to %s"
+			paid := fmt.Sprintf("%s credits are paid to %s", credits(amount), args[0])
 			if byOperator {
-				return operate(cmd, c, "market.pay", data, paid, credits(amount), args[0])
+				return operate(cmd, c, "market.pay", data, "%s", paid)
 			}
-			r, err := trade(cmd, c, "market.pay", data)
-			if err != nil {
-				return err
-			}
-			return done(cmd, r, paid, credits(amount), args[0])
+			return trade(cmd, c, "market.pay", data, func(*client.Trade) string { return paid })
 		})})
 	c.Flags().String("operator-key", "", "key file of an operator of the region")
 	return c
 }
 
-// traded returns the result of a market action from its receipt.
-func traded(r *client.Receipt) client.Trade {
-	t := client.Trade{}
-	if r.Market != nil {
-		t = *r.Market
-	}
-	t.Licence = cmp.Or(t.Licence, new(int64))
-	return t
+// addCreditsFlag adds a flag with an amount of credits.
+func addCreditsFlag(c *cobra.Command, name, usage string) {
+	text := c.Flags().String(name, "", usage)
+	checkFirst(c, func() error {
+		if _, err := market.ParseCredits(*text); err != nil && *text != "" {
+			return usagef("--%s: %w", name, err)
+		}
+		return nil
+	})
 }

@@ -5,19 +5,25 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"runtime/pprof"
+	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/term"
+
 	"github.com/bizra/bizra/activity/otlp"
-	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/asynclog"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -68,7 +74,8 @@ of the first one. Later starts need no --join.`,
 	c.Flags().String("tls-key", "", "key of that certificate")
 	c.Flags().Bool("insecure-http", false, "serve other machines without TLS; only behind a proxy or in a private network")
 	c.Flags().StringArray("join", nil, "multiaddr with /p2p/ID of a node of the federation; may be repeated")
-	c.Flags().Int64("min-free", 512, "minimum of free disk space in MiB; with less, the node accepts no proofs while it is the leader; 0: no limit")
+	restrict(c, "min-free", c.Flags().Int64("min-free", 512, "minimum of free disk space in MiB; with less, the node accepts no proofs while it is the leader; 0: no limit"),
+		fmt.Sprintf("it must be from 0 to %d MiB", minFreeMax), between[int64](0, minFreeMax))
 	c.Flags().String("pin", "", "digest that the federation document must have (\"bizra federation show\" prints it)")
 	c.Flags().StringArray("reader", nil, "public key that may read the ledger's entries over HTTP (\"bizra token\"); may be repeated")
 	c.Flags().Bool("open-entries", false, "let everybody who can reach the HTTP address read entries, with their payloads")
@@ -80,10 +87,6 @@ of the first one. Later starts need no --join.`,
 	addLogFlag(c, "info")
 	addTuningFlags(c)
 	return c
-}
-
-func addLogFlag(c *cobra.Command, otherwise string) {
-	c.Flags().String("log", otherwise, "level of the log on standard error: debug, info, warn or error")
 }
 
 // addTuningFlags adds flags for tests and unusual disks.
@@ -101,6 +104,9 @@ func nodeConfig(cmd *cobra.Command) (cfg node.Config, err error) {
 	if cfg.Home, err = need(cmd, "home", "name the node's home; `bizra federation new` creates it"); err != nil {
 		return cfg, err
 	}
+	if err := cmd.PreRunE(cmd, nil); err != nil { // the options may come from a file, so cobra has not checked them
+		return cfg, err
+	}
 	cfg.Listen, cfg.Announce, cfg.Join = listFlag(cmd, "listen"), listFlag(cmd, "announce"), listFlag(cmd, "join")
 	cfg.PortMap, cfg.HTTP = boolFlag(cmd, "port-map"), textFlag(cmd, "http")
 	cfg.Raft = region.Config{SnapshotEntries: uintFlag(cmd, "snapshot-entries"), TrailingEntries: uintFlag(cmd, "trailing-entries"), SealInterval: durationFlag(cmd, "seal-interval")}
@@ -110,13 +116,7 @@ func nodeConfig(cmd *cobra.Command) (cfg node.Config, err error) {
 	if err := checkAddresses(&cfg); err != nil {
 		return cfg, err
 	}
-	minFree := int64Flag(cmd, "min-free")
-	if minFree < 0 || minFree > minFreeMax {
-		return cfg, usagef("--min-free %d: it must be from 0 to %d MiB", minFree, minFreeMax)
-	}
-	if cfg.Raft.DiskFreeMin = minFree << 20; minFree == 0 {
-		cfg.Raft.DiskFreeMin = -1
-	}
+	cfg.Raft.DiskFreeMin = cmp.Or(int64Flag(cmd, "min-free")<<20, -1)
 	if pin := textFlag(cmd, "pin"); pin != "" {
 		cfg.Pin = new([32]byte)
 		if !pci.DecodeHex(cfg.Pin[:], pin) {
@@ -124,9 +124,6 @@ func nodeConfig(cmd *cobra.Command) (cfg node.Config, err error) {
 		}
 	}
 	if cfg.TLS, err = tlsOf(cmd, cfg.HTTP); err != nil {
-		return cfg, err
-	}
-	if err := readersOf(cmd, &cfg.API); err != nil {
 		return cfg, err
 	}
 	if err := accessOf(cmd, &cfg.API); err != nil {
@@ -140,22 +137,22 @@ func nodeConfig(cmd *cobra.Command) (cfg node.Config, err error) {
 			return cfg, usagef("--otlp-traces: %w", err)
 		}
 	}
-	if cfg.Witnesses, err = witnessesOf(cmd); err != nil {
-		return cfg, err
+	for _, text := range listFlag(cmd, "witness") {
+		at := strings.LastIndex(text, "=http") // a key may end in '=' too
+		if at < 0 {
+			return cfg, usagef("--witness %q: it must be KEY=URL, such as witness.example/w+0123abcd+BASE64=https://witness.example", text)
+		}
+		cfg.Witnesses = append(cfg.Witnesses, node.Witness{Key: text[:at], URL: text[at+1:]})
 	}
 	cfg.Version = programVersion()
-	_, err = logLevel(cmd)
-	return cfg, err
+	return cfg, nil
 }
 
 func checkAddresses(cfg *node.Config) error {
-	for _, text := range cfg.Listen {
-		if _, err := p2p.ParseListen(text); err != nil {
+	for i, text := range slices.Concat(cfg.Listen, cfg.Announce) {
+		if _, err := p2p.ParseListen(text); err != nil && i < len(cfg.Listen) {
 			return usagef("--listen: %w", err)
-		}
-	}
-	for _, text := range cfg.Announce {
-		if _, err := p2p.ParseListen(text); err != nil {
+		} else if err != nil {
 			return usagef("--announce: %w", err)
 		}
 	}
@@ -174,34 +171,6 @@ func checkAddresses(cfg *node.Config) error {
 	return nil
 }
 
-// readersOf reads the options that say who may read entries.
-func readersOf(cmd *cobra.Command, cfg *api.Config) (err error) {
-	cfg.OpenEntries = boolFlag(cmd, "open-entries")
-	readers := listFlag(cmd, "reader")
-	for _, text := range readers {
-		key, err := federation.ParseKey(text)
-		if err != nil {
-			return usagef("--reader %q: %v; `bizra keygen` prints it", text, err)
-		}
-		cfg.Readers = append(cfg.Readers, key)
-	}
-	return nil
-}
-
-// witnessesOf reads the outside witnesses, each as KEY=URL. A key may end in '=' itself, so the URL begins at the last "=http".
-func witnessesOf(cmd *cobra.Command) ([]node.Witness, error) {
-	texts := listFlag(cmd, "witness")
-	var list []node.Witness
-	for _, text := range texts {
-		at := strings.LastIndex(text, "=http")
-		if at < 0 {
-			return nil, usagef("--witness %q: it must be KEY=URL, such as witness.example/w+0123abcd+BASE64=https://witness.example", text)
-		}
-		list = append(list, node.Witness{Key: text[:at], URL: text[at+1:]})
-	}
-	return list, nil
-}
-
 func runNode(cmd *cobra.Command, _ []string) (err error) {
 	given := givenSettings(cmd)
 	settled, err := settle(cmd, given)
@@ -217,9 +186,7 @@ func runNode(cmd *cobra.Command, _ []string) (err error) {
 	}
 	var level slog.LevelVar
 	cfg.Log = newLogger(cmd, &level)
-	if err := setLevel(settled, &level); err != nil {
-		return err
-	}
+	level.Set(logLevel(settled))
 	if from := textFlag(settled, "home-from"); from != "" {
 		if err := node.FillHome(cfg.Home, from); err != nil {
 			return err
@@ -289,21 +256,66 @@ func announce(cmd *cobra.Command, n *node.Node) error {
 // It calls onHangup at each SIGHUP. If the command was started from a terminal, SIGHUP means that the terminal
 // was closed, and the command ends.
 func untilStopped(cmd *cobra.Command, onHangup func(), nodes ...*node.Node) error {
-	ctx, stop := context.WithCancelCause(cmd.Context())
-	defer stop(nil)
+	onTerminal := term.IsTerminal(int(os.Stdin.Fd())) // after the terminal is closed, this would return false
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
+	return whileRunning(cmd.Context(), nodes, func(ctx context.Context) error {
+		for {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-hangups:
+				if onTerminal {
+					return nil
+				}
+				onHangup()
+			}
+		}
+	})
+}
+
+// whileRunning calls run. If one of the nodes fails meanwhile, it ends the context of run and returns the node's error.
+func whileRunning(ctx context.Context, nodes []*node.Node, run func(context.Context) error) error {
+	ctx, stop := context.WithCancel(ctx)
+	watchers, ctx := errgroup.WithContext(ctx)
 	for _, n := range nodes {
-		go func() {
+		watchers.Go(func() error {
 			select {
 			case <-n.Failed():
-				stop(fmt.Errorf("node %s has stopped: %w", n.Name(), n.Failure()))
+				return fmt.Errorf("node %s has stopped: %w", n.Name(), n.Failure())
 			case <-ctx.Done():
+				return nil
 			}
-		}()
+		})
 	}
-	go watchHangups(ctx, onHangup, stop)
-	<-ctx.Done()
-	if err := context.Cause(ctx); cmd.Context().Err() == nil && !errors.Is(err, errHangup) {
-		return err
+	err := run(ctx)
+	stop()
+	return errors.Join(watchers.Wait(), err)
+}
+
+func logLevel(cmd *cobra.Command) (level slog.Level) {
+	_ = level.UnmarshalText([]byte(textFlag(cmd, "log"))) // see addLogFlag
+	return level
+}
+
+// newLogger returns a logger for standard error. It never blocks, and the program continues if nobody reads the log any more.
+// From now on, all output to standard error passes through the same queue. run writes the rest when the command ends.
+func newLogger(cmd *cobra.Command, level slog.Leveler) *slog.Logger {
+	signal.Ignore(syscall.SIGPIPE)
+	out := asynclog.New(cmd.ErrOrStderr())
+	cmd.Root().SetErr(out)
+	return slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level}))
+}
+
+// finishLog writes the rest of a log from [newLogger].
+func finishLog(errOut io.Writer) {
+	if w, ok := errOut.(*asynclog.Writer); ok {
+		_ = w.Close() // an error cannot be reported, because nobody reads the log
 	}
-	return nil
+}
+
+func addLogFlag(c *cobra.Command, otherwise string) {
+	restrict(c, "log", c.Flags().String("log", otherwise, "level of the log on standard error: debug, info, warn or error"),
+		"it must be debug, info, warn or error", func(text string) bool { return new(slog.Level).UnmarshalText([]byte(text)) == nil })
 }

@@ -72,9 +72,7 @@ func runOpen(cmd *cobra.Command, _ []string) (err error) {
 
 // pageConfig returns the settings for pages about this machine's agents, or about those of a region.
 func pageConfig(cmd *cobra.Command) (cfg page.Config, done func() error, err error) {
-	if cfg.Log, err = logger(cmd); err != nil {
-		return cfg, nil, err
-	}
+	cfg.Log = newLogger(cmd, logLevel(cmd))
 	_, local := wantsLaptop(cmd)
 	if local {
 		calls, err := openLocalCalls(cmd.Context())
@@ -145,7 +143,7 @@ func (c checkedCalls) Get(ctx context.Context, id string) (*client.Call, error) 
 // pageClient returns a client with short timeouts, so that pages load quickly.
 func pageClient(nodes []string) (*client.Client, error) {
 	retriesMax := cmp.Or(len(nodes)-1, -1) // each node is asked once; 0 would mean the default
-	return client.New(client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: true, AttemptTimeout: reachWithin, UserAgent: "bizra/" + programVersion(), Token: os.Getenv(tokenVariable)})
+	return client.New(client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: true, AttemptTimeout: reachWithin, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)})
 }
 
 // readerTokens creates reader tokens for the pages, and renews them before they expire.
@@ -201,20 +199,14 @@ func serveHTTP(ctx context.Context, l net.Listener, h http.Handler, log *slog.Lo
 	defer stop()
 	s := &http.Server{Handler: h, ReadHeaderTimeout: openReadWithin, BaseContext: func(net.Listener) context.Context { return ctx }, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
 	closed := make(chan error, 1)
-	context.AfterFunc(ctx, func() { closed <- closeHTTP(s, openStopsWithin) })
+	context.AfterFunc(ctx, func() {
+		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), openStopsWithin)
+		defer cancel()
+		_ = s.Shutdown(within) // Close ends the requests that take longer
+		closed <- s.Close()
+	})
 	if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-		return fmt.Errorf("serve the pages: %w", err)
+		return fmt.Errorf("serve HTTP on %v: %w", l.Addr(), err)
 	}
 	return <-closed
-}
-
-// closeHTTP waits for active requests to end, but not longer than the limit.
-func closeHTTP(s *http.Server, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	defer cancel()
-	err := s.Shutdown(ctx)
-	if errors.Is(err, context.DeadlineExceeded) {
-		err = s.Close()
-	}
-	return err
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
@@ -61,8 +60,5 @@ func (a pageApprovals) Refuse(_ context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if err := a.home.Refuse(w); err != nil {
-		return fmt.Errorf("deny the call: %w", err)
-	}
-	return nil
+	return a.home.Refuse(w)
 }

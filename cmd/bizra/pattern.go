@@ -32,8 +32,8 @@ func newPatternsListCommand() *cobra.Command {
 			flag := func(name string) string { return textFlag(cmd, name) }
 			f := client.PatternFilter{Region: flag("region"), Agent: flag("agent"), Name: flag("name")}
 			all := &client.Patterns{Patterns: []client.Pattern{}}
-			return all, eachNumberedPage(cmd, 0, func(from int64, limit int) (*int64, error) {
-				page, err := c.Patterns(cmd.Context(), f, from, limit)
+			return all, eachPage(cmd, new(int64), func(from *int64, limit int) (*int64, error) {
+				page, err := c.Patterns(cmd.Context(), f, *from, limit)
 				all.Patterns, all.Next = append(all.Patterns, page.Patterns...), page.Next
 				return page.Next, err
 			})
@@ -45,7 +45,7 @@ func newPatternsListCommand() *cobra.Command {
 			}
 		})}
 	addNodeFlag(c)
-	c.Flags().Int("limit", 0, "maximum number to print (default: all)")
+	addLimitFlag(c, "maximum number to print (default: all)")
 	c.Flags().String("region", "", "only patterns of this region")
 	c.Flags().String("agent", "", "only patterns of this agent")
 	c.Flags().String("name", "", "only patterns of this name")
@@ -56,22 +56,15 @@ const statementShownMax = 60
 
 // oneLine shortens a stranger's text to one line of a table.
 func oneLine(s string) string {
-	s = strings.ToValidUTF8(strings.Join(strings.Fields(s), " "), "?")
-	if r := []rune(s); len(r) > statementShownMax {
-		s = string(r[:statementShownMax-1]) + "…"
-	}
-	return s
+	return cut(strings.ToValidUTF8(strings.Join(strings.Fields(s), " "), "?"), statementShownMax)
 }
 
 func newPatternsShowCommand() *cobra.Command {
 	c := &cobra.Command{Use: "show DIGEST", Short: "Show a pattern", Args: takes("the digest of a pattern"), Example: "  bizra patterns show 7564d2… --json",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			p, err := c.Pattern(cmd.Context(), args[0])
-			if errors.Is(err, client.ErrNotFound) {
-				return fmt.Errorf("this node has no pattern %s: `bizra patterns list` lists its patterns", args[0])
-			}
 			if err != nil {
-				return err
+				return ifNotFound(err, "this node has no pattern %s: `bizra patterns list` lists its patterns", args[0])
 			}
 			env, err := pci.DecodeCanonical(p.Proof)
 			if err == nil {
@@ -99,16 +92,7 @@ With --session, belief, entropy and observations come from the session, unless y
 		Example: `  bizra patterns elevate --key agent.key --name retries-help --statement "A second attempt succeeds where the first timed out." \
       --belief 0.9 --entropy 0.1 --observations 40
   bizra patterns elevate --key agent.key --name steady --statement "Builds of this kind pass." --session build-17`,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			signer, err := signerOf(cmd)
-			if err != nil {
-				return err
-			}
-			if signer.Key == nil {
-				return usagef("--key is missing: name the agent's key file")
-			}
-			return elevate(cmd, signer)
-		}}
+		RunE: runElevate}
 	addNodeFlag(c)
 	addSignerFlags(c)
 	neededFlag(c, "name", "name of the pattern, at most 128 bytes", "give the pattern a name")
@@ -121,12 +105,15 @@ With --session, belief, entropy and observations come from the session, unless y
 	return c
 }
 
-func elevate(cmd *cobra.Command, signer client.Signer) error {
-	c, err := dial(cmd, submitRetriesMax)
+func runElevate(cmd *cobra.Command, _ []string) error {
+	signer, err := signerOf(cmd)
 	if err != nil {
 		return err
 	}
-	until, err := waitOf(cmd)
+	if signer.Key == nil {
+		return usagef("--key is missing: name the agent's key file")
+	}
+	c, err := dial(cmd, submitRetriesMax)
 	if err != nil {
 		return err
 	}
@@ -146,10 +133,11 @@ func elevate(cmd *cobra.Command, signer client.Signer) error {
 	if _, err := pattern.ReadData(data); err != nil {
 		return &usageError{fmt.Errorf("the pattern is not valid: %w", err)}
 	}
-	r, err := act(cmd.Context(), c, signer, pattern.Action, p.Data(), submitTo(c))
+	r, err := act(cmd.Context(), c, signer, pattern.Action, p.Data(), nil)
 	if err != nil {
 		return err
 	}
+	until := waitOf(cmd)
 	r = until.await(cmd.Context(), c, r)
 	err = showf(cmd, r, "elevated %s: entry %d of region %s, %s, digest %s\n", oneLine(p.Name), *cmp.Or(r.Index, new(int64)), r.Region, r.Finality, r.Digest)
 	return errors.Join(err, until.failed)
@@ -169,13 +157,11 @@ func patternOf(cmd *cobra.Command, c *client.Client) (pattern.Pattern, error) {
 		}
 	}
 	for name, into := range map[string]*float64{"belief": &p.Belief, "entropy": &p.Entropy} {
-		if !cmd.Flags().Changed(name) {
-			if p.Session == "" {
-				return p, usagef("--%s is missing: give a number from 0 to 1, or --session to take it from a session", name)
-			}
-			continue
+		if cmd.Flags().Changed(name) {
+			*into = floatFlag(cmd, name)
+		} else if p.Session == "" {
+			return p, usagef("--%s is missing: give a number from 0 to 1, or --session to take it from a session", name)
 		}
-		*into = floatFlag(cmd, name)
 	}
 	if cmd.Flags().Changed("observations") {
 		p.Observations = int64Flag(cmd, "observations")

@@ -27,15 +27,11 @@ const tokenVariable = "BIZRA_TOKEN" //nolint:gosec // the name, not a token
 const (
 	readRetriesMax   = 3
 	submitRetriesMax = 12
-	pauseWorthATell  = time.Second
+	noticeablePause  = time.Second // the user is told about a pause of this length
 )
 
 func addNodeFlag(cmd *cobra.Command) {
 	cmd.Flags().StringSlice("node", nil, "URL of a node, or of several nodes of one region, separated by commas (default: $BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
-}
-
-func addStaleFlag(cmd *cobra.Command) {
-	cmd.Flags().Bool("stale", false, "read the node's own data, which may be old, without asking the region's leader")
 }
 
 // targets returns the nodes from the command line or the environment.
@@ -69,6 +65,8 @@ func targets(cmd *cobra.Command) ([]string, error) {
 
 func isMultiaddr(nodes []string) bool { return strings.HasPrefix(nodes[0], "/") }
 
+func userAgent() string { return "bizra/" + programVersion() }
+
 // dial returns a client for the nodes on the command line. It is never closed, because the process ends with the command.
 func dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
 	nodes, err := targets(cmd)
@@ -78,18 +76,31 @@ func dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
 	if isMultiaddr(nodes) {
 		return nil, usagef("--node %s: this command needs HTTP: give the node's URL, which `bizra node` prints when it starts", nodes[0])
 	}
-	c, err := client.New(client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: textFlag(cmd, "stale") == "true", UserAgent: "bizra/" + programVersion(), Token: os.Getenv(tokenVariable), OnPause: sayOnce(cmd)})
+	c, err := client.New(client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: textFlag(cmd, "stale") == "true", UserAgent: userAgent(), Token: os.Getenv(tokenVariable), OnPause: sayOnce(cmd)})
 	if err != nil {
 		return nil, &usageError{err}
 	}
 	return c, nil
 }
 
+// dialChecked returns a client for submitting, which waits until an election is over. It fails soon if the address is wrong.
+func dialChecked(cmd *cobra.Command) (*client.Client, error) {
+	c, err := dial(cmd, readRetriesMax)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	if _, err := c.Status(cmd.Context()); err != nil {
+		return nil, err
+	}
+	return dial(cmd, submitRetriesMax)
+}
+
 // sayOnce tells the user once why a command waits, if it takes longer than an election.
 func sayOnce(cmd *cobra.Command) func(error, time.Duration) {
 	var once sync.Once
 	return func(why error, pause time.Duration) {
-		if pause >= pauseWorthATell {
+		if pause >= noticeablePause {
 			once.Do(func() { cmd.PrintErrf("bizra: still trying: %v\n", why) })
 		}
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -12,7 +13,7 @@ import (
 
 	"github.com/bizra/bizra/client/backup"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/pci"
 )
@@ -99,17 +100,14 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 	}
 	next, err := home.Readmission(inForce, keeps, listFlag(cmd, "address"))
 	if err == nil {
-		err = durable.Create(out, append(next.Canonical(), '\n'), 0o644)
+		err = writeDocument(out, next)
 	}
 	if err != nil {
 		return err
 	}
-	return showf(cmd, struct {
-		documentSummary
-		Document string `json:"document"`
-	}{summarise(next), out},
+	return showf(cmd, summarise(next, out),
 		"document     %s, version %d\nkeeps        the first %d entries of the ledger, which are certified\nnew keys     in %s\n\nAn operator of another region proposes it:  bizra federation propose --document %s --operator-key FILE\n",
-		out, next.Version, keeps.Entries, dir, shellWord(out))
+		out, next.Version, keeps.Entries, dir, words.Shell(out))
 }
 
 func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
@@ -122,10 +120,7 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 	if err != nil {
 		return err
 	}
-	log, err := logger(cmd)
-	if err != nil {
-		return err
-	}
+	log := newLogger(cmd, logLevel(cmd))
 	texts := ""
 	if from := textFlag(cmd, "backup"); from != "" {
 		if _, err := backup.Dir(from).Federation(cmd.Context()); err != nil {
@@ -142,17 +137,13 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 	for _, name := range slices.Sorted(maps.Keys(r.Report.Unread)) {
 		note(cmd, "the copy of the ledger in region %s cannot be read: %s. It may have more entries, which are lost if you continue", name, r.Report.Unread[name])
 	}
-	yes := boolFlag(cmd, "yes")
-	if !yes {
+	if !boolFlag(cmd, "yes") {
 		if err := describeRecovery(cmd.ErrOrStderr(), &r.Report); err != nil {
 			return err
 		}
-		if yes, err = confirm(cmd, "Give up the other voters, and the entries that only they had?", false); err != nil {
-			return err
+		if yes, err := confirm(cmd, "Give up the other voters, and the entries that only they had?", false); !yes {
+			return cmp.Or(err, errors.New("nothing changed"))
 		}
-	}
-	if !yes {
-		return errors.New("nothing changed")
 	}
 	if err := r.Commit(cmd.Context(), operatorSigner(key), others...); err != nil {
 		return err
@@ -160,10 +151,10 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 	as, keys := fmt.Sprintf(" as generation %d", r.Report.Generation), ""
 	if r.Report.Generation == 0 {
 		as = ""
-		keys = fmt.Sprintf("Get new keys:      bizra region readmit --home %s --out readmit.json\n\nUntil the other regions adopt that document, this one accepts proofs but signs nothing.\n", shellWord(dir))
+		keys = fmt.Sprintf("Get new keys:      bizra region readmit --home %s --out readmit.json\n\nUntil the other regions adopt that document, this one accepts proofs but signs nothing.\n", words.Shell(dir))
 	}
 	return showf(cmd, r.Report, "region %s continues%s with %d entries; its only voter is %s\n\nStart it:          bizra node --home %s\nThen add voters:   bizra voter add --help\n%s",
-		r.Report.Region, as, r.Report.Entries, r.Report.Survivor, shellWord(dir), keys)
+		r.Report.Region, as, r.Report.Entries, r.Report.Survivor, words.Shell(dir), keys)
 }
 
 // describeRecovery prints the state from which the region would continue.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/client/audit"
 	"github.com/bizra/bizra/consensus/certificate"
+	"github.com/bizra/bizra/internal/words"
 )
 
 // Exit codes, which scripts rely on.
@@ -105,7 +106,6 @@ Environment variables:
   bizra log                         # what they did
   bizra check 'git push --force'    # what bizra would answer`)
 	root.PersistentFlags().Bool("json", false, "print JSON, for errors too")
-	root.PersistentPreRunE = checkNeeded
 	root.SilenceUsage, root.SilenceErrors = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		var invalid *pflag.InvalidValueError
@@ -143,16 +143,20 @@ func group(use, short, long, example string, subs ...*cobra.Command) *cobra.Comm
 			if len(args) == 0 {
 				return nil
 			}
-			hint := ""
-			if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
-				hint = "; did you mean " + strings.Join(near, " or ") + "?"
-			}
-			return usagef("%s has no command %q%s", cmd.CommandPath(), args[0], hint)
+			return usagef("%s has no command %q%s", cmd.CommandPath(), args[0], didYouMean(cmd, args[0]))
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
 	c.SuggestionsMinimumDistance = 2
 	c.AddCommand(subs...)
 	return c
+}
+
+// didYouMean suggests the subcommands with a similar name, or returns "".
+func didYouMean(c *cobra.Command, name string) string {
+	if near := c.SuggestionsFor(name); len(near) > 0 {
+		return "; did you mean " + strings.Join(near, " or ") + "?"
+	}
+	return ""
 }
 
 // takes requires exactly these arguments.
@@ -164,11 +168,7 @@ func takes(names ...string) cobra.PositionalArgs {
 		if len(names) == 0 {
 			return usagef("%s takes no arguments, not %q", cmd.CommandPath(), args[0])
 		}
-		noun := "arguments"
-		if len(names) == 1 {
-			noun = "argument"
-		}
-		return usagef("%s takes %s: %d %s, not %d", cmd.CommandPath(), strings.Join(names, " and "), len(names), noun, len(args))
+		return usagef("%s takes %s: %s, not %d", cmd.CommandPath(), strings.Join(names, " and "), words.Count(len(names), "argument", "arguments"), len(args))
 	}
 }
 

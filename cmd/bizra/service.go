@@ -4,10 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"net"
 	"os"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/bizra/bizra/activity"
 	"github.com/bizra/bizra/hook"
 	"github.com/bizra/bizra/hook/relay"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/userservice"
 	"github.com/bizra/bizra/node"
 )
@@ -36,24 +36,12 @@ on the Unix socket hook.sock in ~/.bizra, and submits the records that they leav
 	return c
 }
 
-// ledger is where the service submits records: this machine's own region, or a connection to another region.
-type ledger interface {
-	// await waits until the ledger accepts records.
-	await(ctx context.Context) error
-	Failed() <-chan struct{}
-	Failure() error
-	Close() error
-}
-
 func runService(cmd *cobra.Command, _ []string) (err error) {
 	home, err := changeUserHome()
 	if err != nil {
 		return err
 	}
-	log, err := logger(cmd)
-	if err != nil {
-		return err
-	}
+	log := newLogger(cmd, logLevel(cmd))
 	if !home.hasRegion() {
 		return fmt.Errorf("%v has no region yet: run `bizra up`", home)
 	}
@@ -62,7 +50,7 @@ func runService(cmd *cobra.Command, _ []string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, release()) }()
-	if err := os.Remove(home.path(fileStopped)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.RemoveIfExists(home.path(fileStopped)); err != nil {
 		return err
 	}
 	if err := shortenLog(home.path(fileServiceLog)); err != nil {
@@ -72,26 +60,18 @@ func runService(cmd *cobra.Command, _ []string) (err error) {
 	if err != nil {
 		return err
 	}
-	to, err := home.openLedger(cmd.Context(), log)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, to.Close()) }()
-	if err := to.await(cmd.Context()); err != nil {
-		return err
-	}
+	return home.withLedger(cmd.Context(), log, func(ctx context.Context) error { return serve(ctx, records, log) })
+}
+
+// serve answers hooks and submits their records, until the context ends.
+func serve(ctx context.Context, records *hook.Home, log *slog.Logger) error {
 	if err := userservice.Ready(); err != nil {
 		log.Warn("cannot tell systemd that the service is ready", "error", err)
 	}
-	hooks, err := node.ListenSocket(home.path(relay.FileSocket))
+	hooks, err := node.ListenSocket(filepath.Join(records.Dir, relay.FileSocket))
 	if err != nil {
 		return err
 	}
-	return serve(cmd.Context(), records, hooks, to, log)
-}
-
-// serve answers hooks and submits their records, until the context ends or the ledger fails.
-func serve(ctx context.Context, records *hook.Home, hooks net.Listener, to ledger, log *slog.Logger) error {
 	ctx, stop := context.WithCancel(ctx)
 	var answers sync.WaitGroup
 	answers.Go(func() { records.Answer(ctx, hooks) })
@@ -102,41 +82,14 @@ func serve(ctx context.Context, records *hook.Home, hooks net.Listener, to ledge
 	})
 	defer answers.Wait()
 	defer stop()
-	ended := make(chan error, 1)
-	go func() {
-		ended <- records.Drain(ctx, func(err error) {
-			if err == nil {
-				log.Info("records are submitted again")
-				return
-			}
-			log.Warn("records wait", "error", err)
-		})
-	}()
-	select {
-	case err := <-ended:
-		return err
-	case <-to.Failed():
-		stop()
-		return errors.Join(fmt.Errorf("the node has stopped: %w", to.Failure()), <-ended)
-	}
+	return records.Drain(ctx, func(err error) {
+		if err == nil {
+			log.Info("records are submitted again")
+			return
+		}
+		log.Warn("records wait", "error", err)
+	})
 }
-
-// openLedger starts the voter of this machine's region, or connects to the region that the user has joined.
-func (h userHome) openLedger(ctx context.Context, log *slog.Logger) (ledger, error) {
-	t, err := h.team()
-	if err != nil {
-		return nil, err
-	}
-	if t != nil {
-		return openTunnel(h, t, log)
-	}
-	return h.startVoter(ctx, log)
-}
-
-// voter is the only voter of this machine's region.
-type voter struct{ *node.Node }
-
-func (v voter) await(ctx context.Context) error { return awaitReady(ctx, v.Node) }
 
 // Timeouts of a single voter. They determine how often an idle process wakes up, and how soon the voter leads after its start.
 const (
@@ -144,23 +97,31 @@ const (
 	loneLease    = 500 * time.Millisecond
 )
 
-// startVoter starts the voter. It listens only on the socket.
-func (h userHome) startVoter(ctx context.Context, log *slog.Logger) (ledger, error) {
+// withLedger calls use while the user's socket leads to the ledger: to the only voter of this machine's region, which it starts, or to
+// the region that the user has joined. The context of use ends if the voter or the socket fails.
+func (h userHome) withLedger(ctx context.Context, log *slog.Logger, use func(context.Context) error) (err error) {
+	t, err := h.team()
+	if err != nil {
+		return err
+	}
+	if t != nil {
+		return withTunnel(ctx, h, t, log, use)
+	}
 	cfg := node.Config{Home: h.path(dirRegion), HTTP: h.url(), Version: programVersion(), Activity: h.path(node.FileActivity), Log: log}
 	cfg.API.OpenEntries = true // only this user can reach the socket
 	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = loneElection, loneElection, loneLease
-	x, err := activity.Open(ctx, cfg.Activity)
-	if err != nil {
-		return nil, err
-	}
-	if err := errors.Join(x.Want(ctx), x.Close()); err != nil { // `bizra log` needs the index to show the entries of calls
-		return nil, err
+	if err := h.withIndex(ctx, func(x *activity.Index) error { return x.Want(ctx) }); err != nil { // `bizra log` shows the entries of calls
+		return err
 	}
 	n, err := node.Start(ctx, cfg)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return voter{n}, nil
+	defer func() { err = errors.Join(err, n.Close()) }()
+	if err := awaitReady(ctx, n); err != nil {
+		return err
+	}
+	return whileRunning(ctx, []*node.Node{n}, use)
 }
 
 // shortenLog moves a long log to another file, which it replaces. Only services without systemd write such a log.

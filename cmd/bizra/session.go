@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -20,10 +19,7 @@ func newSessionCommand() *cobra.Command {
 
 // notFound explains that a session does not exist.
 func notFound(id string, err error) error {
-	if errors.Is(err, client.ErrNotFound) {
-		return fmt.Errorf("the region has no session %q: `bizra session list` lists its sessions", id)
-	}
-	return err
+	return ifNotFound(err, "the region has no session %q: `bizra session list` lists its sessions", id)
 }
 
 func newSessionShowCommand() *cobra.Command {
@@ -58,7 +54,7 @@ func newSessionListCommand() *cobra.Command {
 	c := readFlags(&cobra.Command{Use: "list", Short: "List the sessions of a region", Args: takes(), Example: "  bizra session list --limit 20",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Sessions, error) {
 			all := &client.Sessions{Sessions: []client.Session{}}
-			return all, eachPage(cmd, func(after string, limit int) (string, error) {
+			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
 				page, err := c.Sessions(cmd.Context(), after, limit)
 				all.Sessions, all.Next = append(all.Sessions, page.Sessions...), page.Next
 				return page.Next, err
@@ -78,13 +74,9 @@ func newSessionHistoryCommand() *cobra.Command {
 	c := readFlags(&cobra.Command{Use: "history SESSION", Short: "List the steps of a session, oldest first", Args: takes("a session"),
 		Example: "  bizra session history build-17 --from 100 --limit 50",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.History, error) {
-			from := int64Flag(cmd, "from")
-			if from < 0 {
-				return nil, usagef("--from %d: the first node has number 0", from)
-			}
 			all := &client.History{Session: args[0], Nodes: []client.Node{}}
-			return all, eachNumberedPage(cmd, from, func(from int64, limit int) (*int64, error) {
-				page, err := c.History(cmd.Context(), args[0], from, limit)
+			return all, eachPage(cmd, new(int64Flag(cmd, "from")), func(from *int64, limit int) (*int64, error) {
+				page, err := c.History(cmd.Context(), args[0], *from, limit)
 				all.Nodes, all.Next = append(all.Nodes, page.Nodes...), page.Next
 				return page.Next, notFound(args[0], err)
 			})
@@ -95,6 +87,6 @@ func newSessionHistoryCommand() *cobra.Command {
 			}
 		})})
 	addPageFlags(c)
-	c.Flags().Int64("from", 0, "start at this number")
+	restrict(c, "from", c.Flags().Int64("from", 0, "start at this number"), "the first node has number 0", atLeast[int64](0))
 	return c
 }

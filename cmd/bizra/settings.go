@@ -42,11 +42,7 @@ func variableOf(option string) string {
 func givenSettings(cmd *cobra.Command) []setting {
 	var list []setting
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		s := setting{name: f.Name, values: []string{f.Value.String()}}
-		if many, ok := f.Value.(pflag.SliceValue); ok {
-			s.values = many.GetSlice()
-		}
-		list = append(list, s)
+		list = append(list, setting{name: f.Name, values: listFlag(cmd, f.Name)})
 	})
 	return list
 }
@@ -168,10 +164,7 @@ func nearestOption(flags *pflag.FlagSet, name string) string {
 			options.AddCommand(&cobra.Command{Use: f.Name, Run: func(*cobra.Command, []string) {}})
 		}
 	})
-	if near := options.SuggestionsFor(name); len(near) > 0 {
-		return "; did you mean " + strings.Join(near, " or ") + "?"
-	}
-	return ""
+	return didYouMean(options, name)
 }
 
 // check looks for mistakes in this setting, and returns an error with its source.
@@ -217,19 +210,14 @@ func settle(cmd *cobra.Command, given []setting) (*cobra.Command, error) {
 	var faults []error
 	all := slices.Concat(given, settingsOfEnvironment(os.Getenv))
 	noteStrayVariables(cmd, os.Environ())
-	for _, s := range given {
-		if s.name != "config" {
-			continue
-		}
-		text, err := readBounded(cmd, s.values[0], settingsBytesMax, "configuration file", "`bizra config example` prints one")
+	if i := slices.IndexFunc(given, func(s setting) bool { return s.name == "config" }); i >= 0 {
+		path := given[i].values[0]
+		text, err := readBounded(cmd, path, settingsBytesMax, "configuration file", "`bizra config example` prints one")
 		if err != nil {
 			return nil, err
 		}
-		inFile, err := parseSettings(s.values[0], text)
-		if err != nil {
-			faults = append(faults, err)
-		}
-		all = append(all, inFile...)
+		inFile, err := parseSettings(path, text)
+		all, faults = append(all, inFile...), append(faults, err)
 	}
 	for _, s := range all {
 		if s.source != "" {
@@ -238,9 +226,7 @@ func settle(cmd *cobra.Command, given []setting) (*cobra.Command, error) {
 				continue
 			}
 		}
-		if err := s.put(c.Flags()); err != nil {
-			faults = append(faults, err)
-		}
+		faults = append(faults, s.put(c.Flags()))
 	}
 	return c, errors.Join(faults...)
 }
@@ -292,14 +278,6 @@ func exampleSettings() string {
 	return b.String()
 }
 
-func setLevel(settled *cobra.Command, level *slog.LevelVar) error {
-	to, err := logLevel(settled)
-	if err == nil {
-		level.Set(to)
-	}
-	return err
-}
-
 // reload reads the configuration again and applies the options that can change while the node runs. It lists the other options
 // that have changed since the start.
 func reload(cmd *cobra.Command, given []setting, started *cobra.Command, level *slog.LevelVar, n *node.Node, control *access.Control) error {
@@ -311,9 +289,10 @@ func reload(cmd *cobra.Command, given []setting, started *cobra.Command, level *
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(n.SetReaders(cfg.API.Readers), setLevel(now, level)); err != nil {
+	if err := n.SetReaders(cfg.API.Readers); err != nil {
 		return err
 	}
+	level.Set(logLevel(now))
 	changes := []string{"log", "reader"}
 	if control != nil && cfg.API.Access != nil {
 		control.TakeTokens(cfg.API.Access)

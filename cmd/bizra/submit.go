@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -57,23 +58,21 @@ The exit code is 3 if a proof was refused, and 1 if a proof was left undecided o
 func addSignerFlags(c *cobra.Command) {
 	c.Flags().String("key", "", "key file to sign with")
 	c.Flags().String("agent-id", "", "sender.agent_id, as the agent was registered (default: agent- and the first 16 digits of the public key)")
-	c.Flags().String("agent-type", pci.AgentPAT, "sender.agent_type: PAT or SAT")
-	c.Flags().Float64("ihsan", client.IhsanScoreDefault, "metadata.ihsan_score to claim")
-	c.Flags().Float64("snr", client.SNRScoreDefault, "metadata.snr_score to claim")
+	restrict(c, "agent-type", c.Flags().String("agent-type", pci.AgentPAT, "sender.agent_type: PAT or SAT"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
+	addScoreFlags(c, "metadata.%s_score to claim")
+}
+
+// addScoreFlags adds --ihsan and --snr. usage has %s for the name.
+func addScoreFlags(c *cobra.Command, usage string) {
+	for name, otherwise := range map[string]float64{"ihsan": client.IhsanScoreDefault, "snr": client.SNRScoreDefault} {
+		restrict(c, name, c.Flags().Float64(name, otherwise, fmt.Sprintf(usage, name)), "it must be above 0 and at most 1", func(v float64) bool { return v > 0 && v <= 1 })
+	}
 }
 
 // signerOf returns the signer from the command line. Its key is nil without --key.
-func signerOf(cmd *cobra.Command) (client.Signer, error) {
-	s := client.Signer{AgentID: textFlag(cmd, "agent-id"), AgentType: textFlag(cmd, "agent-type")}
-	if s.AgentType != pci.AgentPAT && s.AgentType != pci.AgentSAT {
-		return s, usagef("--agent-type %q: it must be PAT or SAT", s.AgentType)
-	}
-	var err error
-	for name, into := range map[string]*float64{"ihsan": &s.IhsanScore, "snr": &s.SNRScore} {
-		if *into, err = score(cmd, name); err != nil {
-			return s, err
-		}
-	}
+func signerOf(cmd *cobra.Command) (s client.Signer, err error) {
+	s = client.Signer{AgentID: textFlag(cmd, "agent-id"), AgentType: textFlag(cmd, "agent-type"), IhsanScore: floatFlag(cmd, "ihsan"), SNRScore: floatFlag(cmd, "snr"),
+		Texts: textFlag(cmd, "texts")}
 	if textFlag(cmd, "key") != "" {
 		s.Key, err = openKey(cmd, "key", "")
 	}
@@ -85,12 +84,21 @@ func runSubmit(cmd *cobra.Command, args []string) (err error) {
 	if err != nil {
 		return err
 	}
-	in, size, err := openInput(cmd, args)
+	path, size := append(args, "-")[0], int64(-1)
+	switch info, err := os.Stat(path); {
+	case path == "-":
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("there is no file %s: name a file with one proof a line, or - for standard input", path)
+	case err == nil && info.IsDir():
+		return fmt.Errorf("%s is a folder: name a file with one proof a line", path)
+	case err == nil:
+		size = info.Size()
+	}
+	in, err := openInput(cmd, path)
 	if err != nil {
-		return err
+		return fmt.Errorf("open the proofs: %w", err)
 	}
 	defer in.Close()
-	signer.Texts = textFlag(cmd, "texts")
 	line, err := newSubmission(cmd, signer)
 	if err != nil {
 		return err
@@ -98,35 +106,7 @@ func runSubmit(cmd *cobra.Command, args []string) (err error) {
 	line.bar = newProgress(cmd, "submitting", size, true)
 	err = line.run(cmd.Context(), in)
 	line.bar.done()
-	if serr := line.settle(cmd.Context()); err == nil {
-		err = serr
-	}
-	if err != nil {
-		return err
-	}
-	return line.verdict()
-}
-
-// openInput opens a file or standard input. size is -1 if it is unknown.
-func openInput(cmd *cobra.Command, args []string) (io.ReadCloser, int64, error) {
-	if len(args) == 0 || args[0] == "-" {
-		return io.NopCloser(cmd.InOrStdin()), -1, nil
-	}
-	f, err := os.Open(args[0])
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, 0, fmt.Errorf("there is no file %s: name a file with one proof a line, or - for standard input", args[0])
-	}
-	if err != nil {
-		return nil, 0, fmt.Errorf("open the proofs: %w", err)
-	}
-	info, err := f.Stat()
-	if err == nil && info.IsDir() {
-		err = fmt.Errorf("%s is a folder: name a file with one proof a line", args[0])
-	}
-	if err != nil {
-		return nil, 0, errors.Join(err, f.Close())
-	}
-	return f, info.Size(), nil
+	return cmp.Or(err, line.settle(cmd.Context()), line.verdict())
 }
 
 // submitter submits signed envelopes and returns an outcome for each, in the same order.
@@ -228,13 +208,10 @@ func (s *submission) envelope(ctx context.Context, item []byte) (envelope []byte
 	if err := json.Unmarshal(item, &form); err != nil {
 		return nil, "", err
 	}
-	if _, signed := form["payload"]; signed {
+	if form["payload"] != nil || form["proof"] != nil { // signed, or signed with texts beside it
 		return item, "", nil
 	}
-	if _, signed := form["proof"]; signed { // with texts beside it
-		return item, "", nil
-	}
-	if _, bare := form["action"]; !bare {
+	if form["action"] == nil {
 		return nil, "", misread("it", item, kindProof, errors.New(`it is neither a signed envelope (it has no "payload") nor a bare payload (it has no "action")`))
 	}
 	p, err := client.ParsePayload(item)
@@ -329,9 +306,7 @@ func (s *submission) take(o client.Outcome) error {
 		} else {
 			s.refused++
 		}
-		if s.first == nil {
-			s.first = err
-		}
+		s.first = cmp.Or(s.first, err)
 	}
 	if r := o.Receipt; r != nil && r.Session != "" {
 		// As far as this run knows, the head is the session's only tip. After a branch or a refusal, the region is asked again.
@@ -391,14 +366,13 @@ func (s *submission) verdict() error {
 
 // newSubmission prepares a run of submit. The form of --node decides whether it uses HTTP or libp2p.
 func newSubmission(cmd *cobra.Command, signer client.Signer) (*submission, error) {
-	s := &submission{out: cmd.OutOrStdout(), signer: signer, heads: map[string]string{}, waiting: map[string]bool{}}
-	var err error
-	s.signOnly = boolFlag(cmd, "sign-only")
-	if path := textFlag(cmd, "federation"); path != "" {
-		d, err := readDocument(path)
-		if err != nil {
-			return nil, err
-		}
+	s := &submission{out: cmd.OutOrStdout(), signer: signer, heads: map[string]string{}, waiting: map[string]bool{},
+		signOnly: boolFlag(cmd, "sign-only"), until: waitOf(cmd)}
+	d, err := trustedDocument(cmd)
+	if err != nil {
+		return nil, err
+	}
+	if d != nil {
 		s.context = &client.Context{PolicyHash: d.Constitution.PolicyHash(), PlainIntent: d.Constitution.Composite.Fidelity == constitution.FidelityOfWords, Labels: d.Constitution.Labels}
 		if len(d.Regions) == 1 {
 			s.context.Region = d.Regions[0].Name
@@ -408,31 +382,15 @@ func newSubmission(cmd *cobra.Command, signer client.Signer) (*submission, error
 	if err != nil {
 		return nil, err
 	}
-	if s.until, err = waitOf(cmd); err != nil {
-		return nil, err
-	}
-	if isMultiaddr(nodes) {
-		if s.signOnly && s.context != nil {
-			return s, nil
-		}
+	switch offline := s.signOnly && s.context != nil; {
+	case isMultiaddr(nodes) && offline:
+	case isMultiaddr(nodes):
 		s.region, err = dialStream(cmd, nodes[0], signer.Key)
-		s.to = s.region
-		return s, err
+	case offline:
+		s.region, err = dial(cmd, submitRetriesMax)
+	default:
+		s.region, err = dialChecked(cmd)
 	}
-	first, err := dial(cmd, readRetriesMax)
-	if err != nil {
-		return nil, err
-	}
-	if !s.signOnly || s.context == nil {
-		// If the address is wrong, fail at once. Later, the client waits until an election is over.
-		if _, err := first.Status(cmd.Context()); err != nil {
-			return nil, err
-		}
-	}
-	patient, err := dial(cmd, submitRetriesMax)
-	if err != nil {
-		return nil, err
-	}
-	s.to, s.region = patient, patient
-	return s, nil
+	s.to = s.region
+	return s, err
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -44,11 +43,8 @@ may read the region's entries.`,
 		Example: "  bizra text show 7564d2…",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			texts, err := c.Texts(cmd.Context(), args[0], tokenOf(cmd))
-			if errors.Is(err, client.ErrNotFound) {
-				return fmt.Errorf("the region has no entry of a proof %s", args[0])
-			}
 			if err != nil {
-				return err
+				return ifNotFound(err, "the region has no entry of a proof %s", args[0])
 			}
 			shown := make([]shownText, len(texts))
 			for i := range texts {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"time"
 
@@ -26,11 +27,7 @@ ledger, with their payloads, until the token expires. The region's nodes must ha
 			if name, region, _ := strings.Cut(origin, "/"); !federation.IsName(name) || !federation.IsName(region) {
 				return usagef("--origin %q: it must be FEDERATION/REGION, such as demo/eu", origin)
 			}
-			valid := durationFlag(cmd, "valid")
-			if valid < time.Second || valid > client.ReaderTokenLongest {
-				return usagef("--valid %v: it must be from 1s to %v", valid, client.ReaderTokenLongest)
-			}
-			expires := time.Now().Add(valid)
+			expires := time.Now().Add(durationFlag(cmd, "valid"))
 			token, err := client.ReaderToken(key, origin, expires)
 			if err != nil {
 				return err
@@ -39,7 +36,8 @@ ledger, with their payloads, until the token expires. The region's nodes must ha
 		}}
 	c.Flags().String("key", "", "reader key (file)")
 	neededFlag(c, "origin", "region whose entries you want to read: FEDERATION/REGION", "name the region whose entries you want to read, such as demo/eu")
-	c.Flags().Duration("valid", time.Hour, "how long the token is valid, at most a week")
+	restrict(c, "valid", c.Flags().Duration("valid", time.Hour, "how long the token is valid, at most a week"),
+		fmt.Sprintf("it must be from 1s to %v", client.ReaderTokenLongest), between(time.Second, client.ReaderTokenLongest))
 	c.AddCommand(newTokenAddCommand())
 	return c
 }

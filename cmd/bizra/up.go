@@ -2,21 +2,18 @@ package main
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/client"
-	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/hook"
 	"github.com/bizra/bizra/hook/relay"
@@ -54,9 +51,8 @@ regions check it. "bizra join" sends your records to a team's region.`,
 
 // upRun is one run of `bizra up`.
 type upRun struct {
+	*installation
 	cmd      *cobra.Command
-	home     userHome
-	service  userservice.Manager
 	clis     []governed
 	yes      bool
 	terminal bool // a user can answer questions
@@ -76,15 +72,15 @@ type upResult struct {
 
 func runUp(cmd *cobra.Command, _ []string) error {
 	u := &upRun{cmd: cmd, terminal: isTerminal(cmd.InOrStdin()) && !asJSON(cmd)}
-	var err error
 	u.yes = boolFlag(cmd, "yes")
-	if u.home, err = changeUserHome(); err != nil {
+	if boolFlag(cmd, "approver") && !u.terminal {
+		return errors.New("--approver asks for a passphrase, and there is no terminal: run it in one")
+	}
+	home, err := changeUserHome()
+	if err != nil {
 		return err
 	}
-	if u.service, err = userservice.Find(cmd.Context(), u.home.service()); err != nil {
-		return err
-	}
-	if u.clis, err = u.home.findGoverned(cmd.Context()); err != nil {
+	if u.clis, err = home.findGoverned(cmd.Context()); err != nil {
 		return err
 	}
 	for _, c := range u.clis {
@@ -100,8 +96,11 @@ func runUp(cmd *cobra.Command, _ []string) error {
 		note(cmd, "Nothing changed.")
 		return nil
 	}
-	if err := os.MkdirAll(string(u.home), homeMode); err != nil {
+	if err := os.MkdirAll(string(home), homeMode); err != nil {
 		return fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, relay.EnvHome)
+	}
+	if u.installation, err = home.open(cmd.Context()); err != nil {
+		return err
 	}
 	if err := u.prepareRegion(); err != nil {
 		return err
@@ -143,11 +142,8 @@ func (u *upRun) ask() (bool, error) {
 // prepareRegion creates the region of this machine if there is none, and the approver's key if the user wants one.
 func (u *upRun) prepareRegion() error {
 	wanted := boolFlag(u.cmd, "approver")
-	if wanted && !u.terminal {
-		return errors.New("--approver asks for a passphrase, and there is no terminal: run it in one")
-	}
-	key := u.home.path(hook.FileApprover)
-	if !exists(key) && u.terminal && !u.yes && (wanted || !u.home.hasRegion()) {
+	key := u.path(hook.FileApprover)
+	if !exists(key) && u.terminal && !u.yes && (wanted || !u.hasRegion()) {
 		if agreed, err := u.agreeToNewLedger(); err != nil || !agreed {
 			return err
 		}
@@ -155,15 +151,15 @@ func (u *upRun) prepareRegion() error {
 			return err
 		}
 	}
-	if u.home.hasRegion() {
+	if u.hasRegion() {
 		return u.replaceOperator()
 	}
-	return u.home.foundRegion()
+	return u.foundRegion()
 }
 
 // agreeToNewLedger asks before a new ledger replaces one without an approver. See [upRun.replaceOperator].
 func (u *upRun) agreeToNewLedger() (bool, error) {
-	if !u.home.hasRegion() {
+	if !u.hasRegion() {
 		return true, nil
 	}
 	note(u.cmd, "The first entry of a ledger says who may approve calls, and yours names nobody. So a new ledger begins. The old one is kept beside it, and `bizra log` shows its calls as before.")
@@ -201,33 +197,18 @@ func (u *upRun) makeApprover(path string) error {
 // foundRegion creates the home of a region with this machine as the only voter. The approver is its operator. Without an approver,
 // nobody has the operator's key.
 func (h userHome) foundRegion() error {
-	law, err := constitution.Default()
-	if err != nil {
+	f := foundOpenFederation(localRegion, 1, localRegion) // only this user can reach the region
+	if public, found, err := h.approver(); err != nil {
 		return err
-	}
-	law.Limits.OpenRegistration = true // only this user can reach the region
-	f := newFederationOf(&federation.Document{Version: 1, Name: localRegion, Constitution: *law})
-	if err := f.addRegion(localRegion, 1, nil); err != nil {
-		return err
-	}
-	if path := h.path(hook.FileApprover); exists(path) {
-		public, err := keyfile.PublicKey(path)
-		if err != nil {
-			return err
-		}
+	} else if found {
 		f.doc.Regions[0].Operators = []federation.Key{public}
 	}
-	if err := f.doc.Check(); err != nil {
-		return fmt.Errorf("make the region of this machine: %w", err)
-	}
 	next := h.path(dirRegion + ".new")
-	if err := os.RemoveAll(next); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("make the region of this machine: %w", err)
+	err := errors.Join(f.doc.Check(), os.RemoveAll(next), f.homes[0].write(next, f.doc))
+	if err == nil {
+		err = os.Rename(next, h.path(dirRegion))
 	}
-	if err := f.homes[0].write(next, append(f.doc.Canonical(), '\n')); err != nil {
-		return fmt.Errorf("make the region of this machine: %w", err)
-	}
-	if err := os.Rename(next, h.path(dirRegion)); err != nil {
+	if err != nil {
 		return fmt.Errorf("make the region of this machine: %w", err)
 	}
 	return durable.SyncDirs(string(h))
@@ -236,15 +217,11 @@ func (h userHome) foundRegion() error {
 // replaceOperator begins a new ledger if the approver is not an operator of the region. The founding document lists the operators.
 // If there was no approver then, nobody has a key that could change the list.
 func (u *upRun) replaceOperator() error {
-	path := u.home.path(hook.FileApprover)
-	if !exists(path) {
-		return nil
-	}
-	public, err := keyfile.PublicKey(path)
-	if err != nil {
+	public, found, err := u.approver()
+	if !found {
 		return err
 	}
-	region := u.home.path(dirRegion)
+	region := u.path(dirRegion)
 	doc, err := readDocument(filepath.Join(region, node.FileDocument))
 	if err != nil || doc.Regions[0].IsOperator(public) {
 		return err
@@ -255,84 +232,67 @@ func (u *upRun) replaceOperator() error {
 			return fmt.Errorf("put the old ledger away: %w", err)
 		}
 		note(u.cmd, "A new ledger begins, in which you can approve calls. The old one is kept in %s.", tilde(closed))
-		return u.home.foundRegion()
+		return u.foundRegion()
 	}
-	joined, err := u.home.team()
+	joined, err := u.team()
 	if err != nil {
 		return err
 	}
 	if joined != nil {
 		return again() // the records go to another region
 	}
-	if err := u.service.Stop(u.cmd.Context()); err != nil {
+	if err := u.manager.Stop(u.cmd.Context()); err != nil {
 		return err
 	}
-	_, err = u.home.moveRecords(u.cmd.Context(), localRegion, localRegion, "", again)
+	_, err = u.moveRecords(u.cmd.Context(), localRegion, localRegion, "", again)
 	return err
 }
 
 // startService installs the programs and the service, and waits until the service is ready.
 func (u *upRun) startService() error {
-	ctx, cancel := patiently(u.cmd, serviceStartsWithin)
-	defer cancel()
-	newer, err := u.home.installPrograms()
+	newer, err := u.installPrograms()
 	if err != nil {
 		return err
 	}
-	observe := boolFlag(u.cmd, "observe")
-	records, err := hook.Open(string(u.home))
-	if err != nil {
-		return err
+	nodes, mode := []string{u.url()}, u.records.Config.Mode
+	if boolFlag(u.cmd, "observe") {
+		mode = hook.Observe
 	}
-	if node := u.home.url(); len(records.Config.Nodes) != 1 || records.Config.Nodes[0] != node || observe && records.Config.Mode != hook.Observe {
-		err := records.Configure(func(c *hook.Config) {
-			c.Nodes = []string{node}
-			if observe {
-				c.Mode = hook.Observe
-			}
-		})
-		if err != nil {
+	if !slices.Equal(nodes, u.records.Config.Nodes) || mode != u.records.Config.Mode {
+		if err := u.records.Configure(func(c *hook.Config) { c.Nodes, c.Mode = nodes, mode }); err != nil {
 			return err
 		}
 	}
-	changed, err := u.service.Install(ctx)
+	changed, err := u.manager.Install(u.cmd.Context())
 	if err != nil {
 		return err
 	}
 	u.changed = newer || changed
-	if err := u.service.Start(ctx, u.changed); err != nil {
-		return err
-	}
-	return u.home.awaitService(ctx, u.service)
+	return u.start(u.cmd, u.changed)
 }
 
 // report prints the new state.
 func (u *upRun) report() error {
-	records, err := hook.Open(string(u.home))
-	if err != nil {
-		return err
-	}
-	r := upResult{Home: string(u.home), Service: u.service.Name(), Governed: []string{}, Mode: records.Config.Mode, Approver: exists(u.home.path(hook.FileApprover)), Advice: []string{}}
+	r := upResult{Home: string(u.userHome), Service: u.manager.Name(), Governed: []string{}, Mode: u.records.Config.Mode, Approver: exists(u.path(hook.FileApprover)), Advice: []string{}}
 	for _, c := range u.clis {
 		r.Governed = append(r.Governed, c.Title)
 	}
 	var advice string
-	if r.Restarts, advice = u.service.Restarts(u.cmd.Context()); advice != "" {
+	if r.Restarts, advice = u.manager.Restarts(u.cmd.Context()); advice != "" {
 		r.Advice = append(r.Advice, advice)
 	}
 	if _, err := exec.LookPath("bizra"); err != nil {
-		r.Advice = append(r.Advice, fmt.Sprintf("add %s to your PATH, so that your shell finds `bizra`", tilde(u.home.path(dirPrograms))))
+		r.Advice = append(r.Advice, fmt.Sprintf("add %s to your PATH, so that your shell finds `bizra`", tilde(u.path(dirPrograms))))
 	}
-	unregistered, err := u.home.approverUnregistered(u.cmd.Context())
+	unregistered, err := u.approverUnregistered(u.cmd.Context())
 	if err != nil {
 		return err
 	}
 	err = show(u.cmd, r, func(w io.Writer) {
 		fmt.Fprintf(w, "service    running; %s\n", r.Restarts)
-		switch {
-		case len(r.Governed) == 0:
+		if len(r.Governed) == 0 {
 			fmt.Fprintf(w, "governed   nothing: no agent CLI was found; run `bizra up` again when you have installed one\n")
-		default:
+		} else {
 			fmt.Fprintf(w, "governed   %s: every folder of this user\n", strings.Join(r.Governed, ", "))
 		}
 		for _, c := range u.clis {
@@ -358,23 +318,23 @@ func (u *upRun) report() error {
 	return err
 }
 
-// awaitService waits until the service answers on its socket and is ready.
-func (h userHome) awaitService(ctx context.Context, m userservice.Manager) error {
-	c, err := client.New(client.Config{URLs: []string{h.url()}, RetriesMax: -1, AttemptTimeout: time.Second})
-	if err != nil {
+// start starts the service, or restarts it, and waits until it is ready.
+func (h *installation) start(cmd *cobra.Command, restart bool) error {
+	ctx, cancel := patiently(cmd, serviceStartsWithin)
+	defer cancel()
+	if err := h.manager.Start(ctx, restart); err != nil {
 		return err
 	}
-	defer c.Close()
 	joined, err := h.team()
 	if err != nil {
 		return err
 	}
 	ready := func() error {
 		if joined != nil {
-			_, err := c.Policy(ctx) // this works without the region, which may be unreachable for now
+			_, err := h.client.Policy(ctx) // this works without the region, which may be unreachable for now
 			return err
 		}
-		s, err := c.Status(ctx)
+		s, err := h.client.Status(ctx)
 		if err == nil && !s.Ready {
 			err = errors.New(s.Reason)
 		}
@@ -386,10 +346,10 @@ func (h userHome) awaitService(ctx context.Context, m userservice.Manager) error
 			return nil
 		}
 		if userservice.Running(h.path(fileServiceLock)) == 0 && time.Since(began) > serviceDiesWithin {
-			return fmt.Errorf("the service stopped: `%s` says why", m.Log())
+			return fmt.Errorf("the service stopped: `%s` says why", h.manager.Log())
 		}
 		if stopped := periodic.Sleep(ctx, servicePoll); stopped != nil {
-			return fmt.Errorf("the service does not answer: `%s` says why (%w)", m.Log(), errors.Join(stopped, err))
+			return fmt.Errorf("the service does not answer: `%s` says why (%w)", h.manager.Log(), errors.Join(stopped, err))
 		}
 	}
 }
@@ -399,3 +359,59 @@ const (
 	serviceDiesWithin   = 5 * time.Second // by then, a process without the lock has ended
 	servicePoll         = 50 * time.Millisecond
 )
+
+func newDownCommand() *cobra.Command {
+	c := &cobra.Command{Use: "down", Short: "Stop guarding the agent CLIs of this user", Args: takes(),
+		Long: `down stops the service and removes the hook from the settings of your agent CLIs. If nothing else changed in a settings
+file, the file is again as it was before, byte for byte.
+
+Your records and keys stay in ~/.bizra, and "bizra up" uses them again. --purge deletes them too.`,
+		Example: `  bizra down
+  bizra down --purge`,
+		RunE: runDown}
+	c.Flags().Bool("purge", false, "delete records, keys and programs too")
+	c.Flags().Bool("yes", false, "with --purge: delete without asking")
+	return c
+}
+
+func runDown(cmd *cobra.Command, _ []string) error {
+	home, err := openUserHome()
+	if err != nil {
+		return err
+	}
+	purge := boolFlag(cmd, "purge")
+	if purge {
+		unattended := fmt.Errorf("--purge deletes %v with all records and keys, and there is no terminal to ask you: confirm with --yes", home)
+		if agreed, err := agree(cmd, fmt.Sprintf("Delete %v with all records and keys?", home), unattended); err != nil || !agreed {
+			return err
+		}
+	}
+	// Remove the hooks first: the service still submits what they record until then.
+	if err := home.removeHooks(cmd.Context()); err != nil {
+		return err
+	}
+	service, err := userservice.Find(cmd.Context(), home.service())
+	if err != nil {
+		return err
+	}
+	if err := service.Remove(cmd.Context()); err != nil {
+		return err
+	}
+	if purge {
+		if err := os.RemoveAll(string(home)); err != nil {
+			return fmt.Errorf("delete the records: %w", err)
+		}
+	} else if home.hasRegion() {
+		if err := os.WriteFile(home.path(fileStopped), nil, homeFileMode); err != nil {
+			return fmt.Errorf("note that the service was stopped: %w", err)
+		}
+	}
+	where := "kept in " + home.String() + "; `bizra log` shows them, `bizra down --purge` deletes them"
+	switch {
+	case !exists(string(home)) && !purge:
+		where = "none: `bizra up` was never run, or its records were deleted"
+	case purge:
+		where = "deleted, with " + home.String()
+	}
+	return showf(cmd, map[string]any{"home": string(home), "purged": purge}, "service    stopped; it does not start again\ngoverned   nothing\nrecords    %s\n", where)
+}

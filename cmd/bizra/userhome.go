@@ -1,17 +1,24 @@
 package main
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 
+	"github.com/bizra/bizra/activity"
+	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/hook"
+	"github.com/bizra/bizra/hook/agentcli"
+	"github.com/bizra/bizra/hook/doctor"
 	"github.com/bizra/bizra/hook/relay"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/userservice"
 	"github.com/bizra/bizra/node"
 )
@@ -75,6 +82,40 @@ func (h userHome) service() userservice.Service {
 // String implements [fmt.Stringer].
 func (h userHome) String() string { return tilde(string(h)) }
 
+// withIndex calls use with the index of calls.
+func (h userHome) withIndex(ctx context.Context, use func(*activity.Index) error) error {
+	x, err := activity.Open(ctx, h.path(node.FileActivity))
+	if err != nil {
+		return err
+	}
+	return errors.Join(use(x), x.Close())
+}
+
+// installation is the home of a user who has run `bizra up`, with its hooks and its service.
+type installation struct {
+	userHome
+	records *hook.Home
+	manager userservice.Manager
+	client  *client.Client // for the service; it does not retry
+}
+
+// open opens the installation in a home. It creates the files of the hooks if they are missing.
+func (h userHome) open(ctx context.Context) (*installation, error) {
+	records, err1 := hook.Open(string(h))
+	manager, err2 := userservice.Find(ctx, h.service())
+	c, err3 := client.New(client.Config{URLs: []string{h.url()}, RetriesMax: -1, AttemptTimeout: reachWithin})
+	return &installation{h, records, manager, c}, errors.Join(err1, err2, err3)
+}
+
+// approver returns the public key with which the user approves calls. found is false if there is none.
+func (h userHome) approver() (public federation.Key, found bool, err error) {
+	if !exists(h.path(hook.FileApprover)) {
+		return public, false, nil
+	}
+	public, err = keyfile.PublicKey(h.path(hook.FileApprover))
+	return public, err == nil, err
+}
+
 // installPrograms copies this program and those of the hook into the home, because the folder in which they were built may be deleted.
 // It reports whether one was new or has changed.
 func (h userHome) installPrograms() (changed bool, err error) {
@@ -115,18 +156,59 @@ func copyProgram(from, to string) (changed bool, err error) {
 	if _, broken := exec.LookPath(to); err == nil && broken == nil && string(was) == string(text) {
 		return false, nil
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, err
+	return true, durable.Swap(to, text, 0o755, true)
+}
+
+// governed is an agent CLI of this user, with a plan to install the hook. The plan is empty if the hook is installed.
+type governed struct {
+	*agentcli.CLI
+	install *agentcli.Plan
+	fault   error  // why there is no plan, such as settings that the CLI cannot read
+	off     string // setting that can turn hooks off in the current folder; "" if there is none
+}
+
+// hookIn describes the hook for the settings of this user.
+func (h userHome) hookIn() (agentcli.Hook, error) {
+	env, err := agentcli.UserEnv()
+	in := agentcli.Hook{Env: env, Program: h.path(dirPrograms, "bizra-hook")}
+	if !h.isDefault() { // the CLI may run without BIZRA_HOME
+		in.Home = string(h)
 	}
-	next := to + ".new"
-	if err := os.Remove(next); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, err
+	return in, err
+}
+
+// findGoverned returns the agent CLIs of this user. It changes nothing.
+func (h userHome) findGoverned(ctx context.Context) ([]governed, error) {
+	in, err := h.hookIn()
+	if err != nil {
+		return nil, err
 	}
-	if err := durable.Create(next, text, 0o755); err != nil {
-		return false, err
+	folder, _ := os.Getwd() // if it was deleted, only the user's settings count
+	var found []governed
+	for _, c := range agentcli.Find(in.Env) {
+		plan, err := c.PlanInstall(ctx, in)
+		found = append(found, governed{c, plan, err, doctor.Switch(c, in.Env, folder)})
 	}
-	if err := os.Rename(next, to); err != nil {
-		return false, err
+	return found, nil
+}
+
+// removeHooks removes the hook of this home from the settings of all CLIs, including uninstalled ones.
+func (h userHome) removeHooks(ctx context.Context) error {
+	in, err := h.hookIn()
+	if err != nil {
+		return err
 	}
-	return true, durable.SyncDirs(filepath.Dir(to))
+	for _, c := range agentcli.All() {
+		plan, err := c.PlanUninstall(in)
+		if _, other := errors.AsType[*agentcli.OtherHomeError](err); other {
+			continue
+		}
+		if err == nil {
+			err = plan.Apply(ctx)
+		}
+		if err != nil {
+			return fmt.Errorf("remove the hook from the settings of %s: %w", c.Title, err)
+		}
+	}
+	return nil
 }

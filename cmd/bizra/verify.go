@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
@@ -78,17 +77,12 @@ func earlierDocument(path string, doc *federation.Document, bundle []byte) *fede
 
 // readBundle reads the text of a bundle without checking it.
 func readBundle(cmd *cobra.Command, path string) ([]byte, error) {
-	in := cmd.InOrStdin()
-	if path != "-" {
-		f, err := os.Open(path) //nolint:gosec // the file on the command line
-		if err != nil {
-			return nil, fmt.Errorf("read the bundle: %w", err)
-		}
-		defer f.Close()
-		in = f
+	var text []byte
+	in, err := openInput(cmd, path)
+	if err == nil {
+		defer in.Close()
+		text, err = io.ReadAll(io.LimitReader(in, certificate.BundleBytesMax+1)) // one more byte shows that the text is too long
 	}
-	// One more byte shows that the text is too long.
-	text, err := io.ReadAll(io.LimitReader(in, certificate.BundleBytesMax+1))
 	if err != nil {
 		return nil, fmt.Errorf("read the bundle: %w", err)
 	}
@@ -97,8 +91,8 @@ func readBundle(cmd *cobra.Command, path string) ([]byte, error) {
 
 const notAttested = "committed, not attested: no other region has checked it, so its owner could rewrite it"
 
-// verdict is the output of `bizra verify --json`.
-type verdict struct {
+// verifyReport is the output of `bizra verify --json`.
+type verifyReport struct {
 	Valid          bool               `json:"valid"`
 	Attested       bool               `json:"attested"` // other regions have checked the record
 	Federation     string             `json:"federation"`
@@ -126,7 +120,7 @@ func certifiedOf(c *checkpoint.Checkpoint, cosigners []string) *certified {
 func verify(cmd *cobra.Command, text []byte, doc *federation.Document) error {
 	found := certificate.VerifyBundle(text, doc)
 	digest := doc.Digest()
-	v := verdict{Valid: found.Valid(), Federation: doc.Name, Document: doc.Version, DocumentDigest: hex.EncodeToString(digest[:]), Steps: found.Steps}
+	v := verifyReport{Valid: found.Valid(), Federation: doc.Name, Document: doc.Version, DocumentDigest: hex.EncodeToString(digest[:]), Steps: found.Steps}
 	v.Attested = v.Valid && len(found.Cosigners) > 0
 	if c := found.Checkpoint; c != nil {
 		v.Certified = certifiedOf(c, found.Cosigners)
@@ -137,7 +131,7 @@ func verify(cmd *cobra.Command, text []byte, doc *federation.Document) error {
 	return found.Err()
 }
 
-func (v verdict) writeTo(w io.Writer) {
+func (v verifyReport) writeTo(w io.Writer) {
 	for _, s := range v.Steps {
 		fmt.Fprintf(w, "%s: %s\n  checked  %s\n  against  %s\n  result   %s\n", s.Name, s.Status, s.Checked, s.Against, s.Result)
 	}

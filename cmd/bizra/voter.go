@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/p2p"
 )
 
 const (
@@ -34,13 +33,20 @@ An operator signs each change. The region makes one change at a time, and the co
 
 func voterFlags(c *cobra.Command) *cobra.Command {
 	addChangeFlags(c)
-	c.Flags().Duration("timeout", 5*time.Minute, "how long to wait for the change; a new voter must catch up first")
+	restrict(c, "timeout", c.Flags().Duration("timeout", 5*time.Minute, "how long to wait for the change; a new voter must catch up first"), "it must be above 0", atLeast[time.Duration](1))
 	return c
 }
 
 func newVoterFlags(c *cobra.Command) *cobra.Command {
 	neededFlag(c, "node-key", "the new voter's peer ID or public key; its own \"bizra status\" shows it", "give the new voter's peer ID, which its own `bizra status` shows")
 	c.Flags().StringArray("address", nil, "multiaddr without /p2p where the new voter can be reached; may be repeated")
+	checkFirst(c, func() error {
+		if err := federation.CheckAddresses(listFlag(c, "address")); err != nil {
+			return usagef("--address: %w", err)
+		}
+		_, err := nodeKeyFlag(c)
+		return err
+	})
 	return voterFlags(c)
 }
 
@@ -48,14 +54,7 @@ func newVoterAddCommand() *cobra.Command {
 	return newVoterFlags(&cobra.Command{Use: "add NAME --node-key KEY --operator-key FILE", Short: "Make a member a voter", Args: takes("a name for the voter"),
 		Example: "  bizra voter add eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			key, addresses, err := newVoter(cmd)
-			if err != nil {
-				return err
-			}
-			return changeVoters(cmd, func(*client.Status) (*voterChange, error) {
-				return &voterChange{data: map[string]any{"op": "add", "node": key.String(), "name": args[0], "addresses": addresses},
-					what: fmt.Sprintf("add %s as a voter", args[0]), result: args[0] + " is a voter", shown: votes(key.String())}, nil
-			})
+			return changeVoters(cmd, &voterChange{op: "add", joins: args[0], what: "add " + args[0] + " as a voter", result: args[0] + " is a voter"})
 		}})
 }
 
@@ -63,14 +62,7 @@ func newVoterRemoveCommand() *cobra.Command {
 	return voterFlags(&cobra.Command{Use: "remove VOTER --operator-key FILE", Short: "Remove a voter, for good", Args: takes("a voter"),
 		Example: "  bizra voter remove eu-2 --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return changeVoters(cmd, func(s *client.Status) (*voterChange, error) {
-				key, err := voterToRemove(cmd, s, args[0])
-				if err != nil {
-					return nil, err
-				}
-				return &voterChange{data: map[string]any{"op": "remove", "node": key}, what: "remove voter " + args[0], result: "voter " + args[0] + " is removed", removed: args[0],
-					shown: func(s *client.Status) bool { return !listed(s, key) }}, nil
-			})
+			return changeVoters(cmd, &voterChange{op: "remove", leaves: args[0], what: "remove voter " + args[0], result: "voter " + args[0] + " is removed"})
 		}})
 }
 
@@ -79,20 +71,8 @@ func newVoterReplaceCommand() *cobra.Command {
 		Example: "  bizra voter replace eu-2 --name eu-4 --node-key 12D3KooW… --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := textFlag(cmd, "name")
-			key, addresses, err := newVoter(cmd)
-			if err != nil {
-				return err
-			}
-			return changeVoters(cmd, func(s *client.Status) (*voterChange, error) {
-				old, err := voterToRemove(cmd, s, args[0])
-				if err != nil {
-					return nil, err
-				}
-				return &voterChange{data: map[string]any{"op": "replace", "node": key.String(), "name": name, "addresses": addresses, "replaces": old},
-					what:   fmt.Sprintf("replace voter %s with %s", args[0], name),
-					result: fmt.Sprintf("%s replaces %s as a voter", name, args[0]), removed: args[0],
-					shown: func(s *client.Status) bool { return votes(key.String())(s) && !listed(s, old) }}, nil
-			})
+			return changeVoters(cmd, &voterChange{op: "replace", joins: name, leaves: args[0],
+				what: fmt.Sprintf("replace voter %s with %s", args[0], name), result: fmt.Sprintf("%s replaces %s as a voter", name, args[0])})
 		}})
 	neededFlag(c, "name", "name of the new voter", "name the new voter")
 	return c
@@ -102,31 +82,43 @@ func newVoterTransferCommand() *cobra.Command {
 	return voterFlags(&cobra.Command{Use: "transfer VOTER --operator-key FILE", Short: "Make a voter the leader", Args: takes("a voter"),
 		Example: "  bizra voter transfer eu-3 --operator-key operators/eu.key",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return changeVoters(cmd, func(s *client.Status) (*voterChange, error) {
-				key, err := voterKey(s, args[0])
-				if err != nil {
-					return nil, err
-				}
-				return &voterChange{data: map[string]any{"op": "transfer", "node": key}, what: "hand leadership to " + args[0], result: args[0] + " leads",
-					shown: func(s *client.Status) bool { return s.Raft.Leader == key }}, nil
-			})
+			return changeVoters(cmd, &voterChange{op: "transfer", leads: args[0], what: "hand leadership to " + args[0], result: args[0] + " leads"})
 		}})
 }
 
-// newVoter reads the flags that describe a new voter.
-func newVoter(cmd *cobra.Command) (key federation.Key, addresses []string, err error) {
-	id, err := p2p.ParseNode(textFlag(cmd, "node-key"))
-	if err == nil {
-		key, err = p2p.NodeKey(id)
+// voterChange is a change of a region's voters.
+type voterChange struct {
+	op                   string
+	joins, leaves, leads string // voters as the command line names them; "" if the change has none
+	what, result         string // for the user, before and after
+
+	joinsKey, leavesKey, leadsKey string
+}
+
+// data looks up the keys of the voters, and returns the data of the action region.voter.
+func (v *voterChange) data(cmd *cobra.Command, s *client.Status) (_ map[string]any, err error) {
+	switch v.op {
+	case "transfer":
+		v.leadsKey, err = voterKey(s, v.leads)
+	case "remove", "replace":
+		v.leavesKey, err = voterToRemove(cmd, s, v.leaves)
 	}
-	if err != nil {
-		return key, nil, usagef("--node-key: %w", err)
+	if err != nil || v.op == "transfer" || v.op == "remove" {
+		return map[string]any{"op": v.op, "node": cmp.Or(v.leadsKey, v.leavesKey)}, err
 	}
-	given := listFlag(cmd, "address")
-	if err := federation.CheckAddresses(given); err != nil {
-		return key, nil, usagef("--address: %w", err)
+	key, err := nodeKeyFlag(cmd)
+	v.joinsKey = key.String()
+	data := map[string]any{"op": v.op, "node": v.joinsKey, "name": v.joins, "addresses": append([]string{}, listFlag(cmd, "address")...)}
+	if v.op == "replace" {
+		data["replaces"] = v.leavesKey
 	}
-	return key, append([]string{}, given...), nil
+	return data, err
+}
+
+// complete reports whether a status shows the change. A new voter that Raft lists as a non-voter is still catching up.
+func (v *voterChange) complete(s *client.Status) bool {
+	votes := slices.ContainsFunc(s.Voters, func(is client.VoterStatus) bool { return is.NodeKey == v.joinsKey && is.Suffrage == client.RoleVoter })
+	return (v.joinsKey == "" || votes) && (v.leavesKey == "" || !listed(s, v.leavesKey)) && (v.leadsKey == "" || s.Raft.Leader == v.leadsKey)
 }
 
 // voterToRemove returns the key of a voter. If other operators signed for that key, it must not depend on a name from a node that may lie.
@@ -150,23 +142,14 @@ func voterToRemove(cmd *cobra.Command, s *client.Status, text string) (string, e
 
 // voterKey returns the key of a voter by its name, key or peer ID.
 func voterKey(s *client.Status, text string) (string, error) {
+	var names []string
 	for _, v := range s.Voters {
 		if v.Name == text || v.NodeKey == text || v.PeerID == text {
 			return v.NodeKey, nil
 		}
-	}
-	var names []string
-	for _, v := range s.Voters {
 		names = append(names, v.Name)
 	}
 	return "", fmt.Errorf("region %s has no voter %q: its voters are %v", s.Region, text, names)
-}
-
-// votes returns a function that reports whether a node votes in a status. A Raft non-voter is still catching up.
-func votes(key string) func(s *client.Status) bool {
-	return func(s *client.Status) bool {
-		return slices.ContainsFunc(s.Voters, func(v client.VoterStatus) bool { return v.NodeKey == key && v.Suffrage == "voter" })
-	}
 }
 
 func listed(s *client.Status, key string) bool {
@@ -190,24 +173,13 @@ func whatWaits(s *client.Status) string {
 	return "`bizra status` on " + leader + " says why"
 }
 
-type voterChange struct {
-	data         map[string]any
-	what, result string
-	removed      string // voter that leaves, or ""
-	shown        func(s *client.Status) bool
-}
-
 // changeVoters signs and submits a change, and waits until the region's configuration shows it.
-func changeVoters(cmd *cobra.Command, plan func(s *client.Status) (*voterChange, error)) error {
-	limit := durationFlag(cmd, "timeout")
-	if limit <= 0 {
-		return usagef("--timeout %v: it must be above 0", limit)
-	}
+func changeVoters(cmd *cobra.Command, change *voterChange) error {
 	key, err := openKey(cmd, "operator-key", operatorKeyHelp)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := patiently(cmd, limit)
+	ctx, cancel := patiently(cmd, durationFlag(cmd, "timeout"))
 	defer cancel()
 	c, err := dial(cmd, readRetriesMax)
 	if err != nil {
@@ -217,21 +189,21 @@ func changeVoters(cmd *cobra.Command, plan func(s *client.Status) (*voterChange,
 	if err != nil {
 		return err
 	}
-	change, err := plan(s)
+	data, err := change.data(cmd, s)
 	if err != nil {
 		return err
 	}
 	note(cmd, "1/2 submitting: %s", change.what)
-	r, err := operateAs(ctx, cmd, c, key, "region.voter", change.data, submitTo(c))
+	r, err := operateAs(ctx, cmd, c, key, "region.voter", data, nil)
 	if err != nil {
 		return err
 	}
 	note(cmd, "2/2 recorded as entry %d; waiting for the voters to change", *cmp.Or(r.Index, new(int64)))
-	if err := await(ctx, cmd, c, change.shown); err != nil {
+	if err := await(ctx, cmd, c, change.complete); err != nil {
 		return fmt.Errorf("%s: the change is recorded but not complete: %w. The region completes it later; `bizra status` shows when", change.what, err)
 	}
-	if change.removed != "" {
-		note(cmd, "Stop %s, and destroy its disk: it has the region's keys.", change.removed)
+	if change.leaves != "" {
+		note(cmd, "Stop %s, and destroy its disk: it has the region's keys.", change.leaves)
 	}
 	return done(cmd, r, "%s", change.result)
 }
