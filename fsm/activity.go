@@ -34,7 +34,7 @@ type activityChunk struct {
 
 func loadActivity(r store.Reader) (*activity, error) {
 	a := &activity{}
-	err := scanRange(r, []byte{keyActivity}, []byte{keyActivity + 1}, func(key, value []byte) error {
+	err := r.Scan([]byte{keyActivity}, []byte{keyActivity + 1}, func(key, value []byte) error {
 		if len(key) != 1+8 || binary.BigEndian.Uint64(key[1:]) != uint64(len(a.chunks)) || len(value) != ChunkBytes {
 			return fmt.Errorf("%w: chunk %d of the activity map is missing or malformed", ErrDiverged, len(a.chunks))
 		}

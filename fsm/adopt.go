@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -247,12 +248,12 @@ func (m *Machine) InForce() *federation.Document {
 // NextDocument finds the first entry, at index from or later, that names a document. It returns the entry's index and
 // the document's digest. Re-executing the entry needs the document. found is false if there is no such entry.
 func (v *View) NextDocument(from int64) (index int64, digest [32]byte, found bool, err error) {
-	err = scanRange(v.snap, numbered(keyNamed, from), []byte{keyNamed + 1}, func(key, value []byte) error {
+	err = v.snap.Scan(numbered(keyNamed, from), []byte{keyNamed + 1}, func(key, value []byte) error {
 		if index, digest, _, err = readNamed(key, value); err != nil {
 			return fmt.Errorf("look for documents: %w", err)
 		}
 		found = true
-		return errEnough
+		return store.ErrEnough
 	})
 	return index, digest, found, err
 }
@@ -278,7 +279,7 @@ func (v *View) DocumentText(digest [32]byte) ([]byte, error) {
 func (v *View) DocumentAt(index int64) (*federation.Document, error) {
 	var digest [32]byte
 	found := false
-	err := scanRange(v.snap, []byte{keyNamed}, numbered(keyNamed, max(index, 1)), func(key, value []byte) error {
+	err := v.snap.Scan([]byte{keyNamed}, numbered(keyNamed, max(index, 1)), func(key, value []byte) error {
 		_, named, inForce, err := readNamed(key, value)
 		if inForce {
 			digest, found = named, true

@@ -381,14 +381,8 @@ func TestCheckFindsATouchedDocument(t *testing.T) {
 	for _, prefix := range []byte{'B', 'F'} {
 		r := newRig(t, testfed.New(1, 3))
 		r.adopt(r.fed.Next(testfed.Stricter))
-		it, err := r.st.Iter([]byte{prefix}, []byte{prefix + 1})
-		if err != nil || !it.First() {
-			t.Fatal(err)
-		}
-		key, value := slices.Clone(it.Key()), slices.Clone(it.Value())
-		if err := it.Close(); err != nil {
-			t.Fatal(err)
-		}
+		first := r.records(string(prefix))[0]
+		key, value := first.Key, first.Value
 		value[len(value)/2] ^= 1
 		if err := r.st.Commit([]store.Write{{Key: key, Value: value}}); err != nil {
 			t.Fatal(err)

@@ -31,12 +31,12 @@ func (c *countingStore) Get(key []byte) ([]byte, error) {
 	return c.Store.Get(key)
 }
 
-func (c *countingStore) Iter(lower, upper []byte) (store.Iterator, error) {
+func (c *countingStore) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
 	c.iters++
 	if c.fail != "" && strings.HasPrefix(string(lower), c.fail) {
-		return nil, errDisk
+		return errDisk
 	}
-	return c.Store.Iter(lower, upper)
+	return c.Store.Scan(lower, upper, visit)
 }
 
 func newCountingRig(t *testing.T, fed *testfed.Federation) (*rig, *countingStore) {
@@ -107,12 +107,9 @@ func TestDamageBelowTheRootsIsFound(t *testing.T) {
 			r.want(pci.Success, a.Sign("session.open", open(fmt.Sprintf("s%d", i)), ""))
 		}
 		r.apply(fsm.EncodeSeal())
-		it, err := r.st.Iter([]byte(prefix), []byte{prefix[0] + 1})
-		if err != nil || !it.Last() {
-			t.Fatalf("no key under %s: %v", prefix, err)
-		}
-		key, value := append([]byte(nil), it.Key()...), append([]byte(nil), it.Value()...)
-		_ = it.Close()
+		var err error
+		all := r.records(prefix)
+		key, value := all[len(all)-1].Key, all[len(all)-1].Value
 		value[len(value)-1] ^= 1
 		if err := r.st.Commit([]store.Write{{Key: key, Value: value}}); err != nil {
 			t.Fatal(err)

@@ -83,28 +83,9 @@ func (m *Machine) checkEntry(es entries, index int64, data []byte) error {
 
 // scan visits all records whose keys have a prefix, in order.
 func scan(ctx context.Context, r store.Reader, prefix byte, visit func(key, value []byte) error) error {
-	return scanRange(r, []byte{prefix}, []byte{prefix + 1}, func(key, value []byte) error {
+	return r.Scan([]byte{prefix}, []byte{prefix + 1}, func(key, value []byte) error {
 		return errors.Join(ctx.Err(), visit(key, value))
 	})
-}
-
-// errEnough ends a scan early, without an error.
-var errEnough = errors.New("enough")
-
-// scanRange visits the records with lower ≤ key < upper in order, until visit returns an error.
-func scanRange(r store.Reader, lower, upper []byte, visit func(key, value []byte) error) error {
-	it, err := r.Iter(lower, upper)
-	if err != nil {
-		return err
-	}
-	for ok := it.First(); ok; ok = it.Next() {
-		if err := visit(it.Key(), it.Value()); errors.Is(err, errEnough) {
-			return it.Close()
-		} else if err != nil {
-			return errors.Join(err, it.Close())
-		}
-	}
-	return errors.Join(it.Err(), it.Close())
 }
 
 func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
@@ -112,7 +93,7 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	built := prefixtree.Build(func(yield func(key, value [32]byte) bool) {
 		failed = scan(ctx, v.snap, keyState, func(key, value []byte) error {
 			if !yield(prefixtree.KeyHash(key), prefixtree.ValueHash(value)) {
-				return errEnough
+				return store.ErrEnough
 			}
 			return nil
 		})

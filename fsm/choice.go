@@ -353,7 +353,7 @@ type Adoption struct {
 // Adoptions visits the adoptions of all documents but the first, newest first, until visit returns false.
 func (v *View) Adoptions(visit func(*Adoption) bool) error {
 	var indices []int64
-	err := scanRange(v.snap, numbered(keyNamed, 1), []byte{keyNamed + 1}, func(key, value []byte) error {
+	err := v.snap.Scan(numbered(keyNamed, 1), []byte{keyNamed + 1}, func(key, value []byte) error {
 		index, _, inForce, err := readNamed(key, value)
 		if inForce {
 			indices = append(indices, index)

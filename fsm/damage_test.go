@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/pci"
 )
@@ -81,14 +82,8 @@ func everyRecord(tb testing.TB) (fed *testfed.Federation, records []store.Write)
 	agent.NowMillis += 2000
 	accept(agent.Sign("session.open", open("later"), ""))
 	accept(operator.Sign("text.erase", map[string]any{"region": "a", "session": "s"}, ""))
-	it, err := st.Iter(nil, nil)
-	if err != nil {
-		tb.Fatal(err)
-	}
-	for ok := it.First(); ok; ok = it.Next() {
-		records = append(records, store.Write{Key: append([]byte(nil), it.Key()...), Value: append([]byte(nil), it.Value()...)})
-	}
-	if err := errors.Join(it.Err(), it.Close(), m.Close()); err != nil {
+	records = storetest.Records(tb, st, nil, nil)
+	if err := m.Close(); err != nil {
 		tb.Fatal(err)
 	}
 	return fed, records

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,14 +47,11 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 	r, err := rederive(ctx, v, again, progress)
 	if err == nil {
 		progress("compare", 0, 1)
-		err = compare(ctx, v.snap, scratch)
-		progress("compare", 1, 1)
-	}
-	if err == nil {
+		defer progress("compare", 1, 1)
 		var root [32]byte
 		root, err = disk.updateCommitment()
 		if err == nil {
-			err = compareTree(ctx, v.snap, disk.txn, scratch)
+			err = compare(ctx, v.snap, disk.txn, scratch)
 		}
 		err = errors.Join(err, disk.reload())
 		if err == nil && root != r.State {
@@ -101,7 +99,7 @@ func rederive(ctx context.Context, v *View, again *Machine, progress Progress) (
 func (r *Rederived) countState(ctx context.Context, v *View) error {
 	count := func(n *int64) func(_, _ []byte) error { return func(_, _ []byte) error { *n++; return ctx.Err() } }
 	lower, upper := stateRange(stateAgent)
-	return errors.Join(scanRange(v.snap, lower, upper, count(&r.Agents)), scan(ctx, v.snap, keySession, count(&r.Sessions)))
+	return errors.Join(v.snap.Scan(lower, upper, count(&r.Agents)), scan(ctx, v.snap, keySession, count(&r.Sessions)))
 }
 
 func reexecuteTo(ctx context.Context, l ledger.View, m *Machine, to, total int64, progress Progress) error {
@@ -121,47 +119,24 @@ func reexecuteTo(ctx context.Context, l ledger.View, m *Machine, to, total int64
 	return nil
 }
 
-// compare compares all records of two stores that the entries determine.
-func compare(ctx context.Context, disk, again store.Reader) error {
-	for _, prefix := range []byte{keyState, keySession, keyRecord, keyActivity, keyRow, keyStep, keyDocument, keyNamed, keySeal, keyEpoch, keyErasure} {
-		it, err := again.Iter([]byte{prefix}, []byte{prefix + 1})
-		if err != nil {
-			return err
-		}
-		ok := it.First()
-		err = scan(ctx, disk, prefix, func(key, value []byte) error {
-			if !ok || !bytes.Equal(it.Key(), key) || !bytes.Equal(it.Value(), value) {
-				return fmt.Errorf("%w: record %q of the store differs from what the entries give", ErrDiverged, key)
-			}
-			ok = it.Next()
-			return nil
-		})
-		if err == nil && ok {
-			err = fmt.Errorf("%w: the store lacks record %q, which the entries give", ErrDiverged, it.Key())
-		}
-		if err := errors.Join(err, it.Err(), it.Close()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// compareTree compares every node of the commitment's tree, because equal roots do not show that the stored nodes below
-// are equal. folded is the disk's transaction with the updated tree.
-func compareTree(ctx context.Context, disk store.Reader, folded store.Getter, again store.Reader) error {
-	same := func(key []byte) error {
+// compare compares all records of two stores that the entries determine. folded is the disk's transaction with the updated tree of
+// the commitment. Equal roots do not show that the stored nodes below are equal, so these are compared too.
+func compare(ctx context.Context, disk store.Reader, folded store.Getter, again store.Reader) error {
+	same := func(key, _ []byte) error {
 		a, errA := folded.Get(key)
 		b, errB := again.Get(key)
-		if !bytes.Equal(a, b) || errors.Is(errA, ErrNotFound) != errors.Is(errB, ErrNotFound) {
-			return fmt.Errorf("%w: node %x of the state commitment is not what the entries give", ErrDiverged, key)
-		}
-		if errors.Is(errA, ErrNotFound) {
+		switch lacks, surplus := errors.Is(errA, ErrNotFound), errors.Is(errB, ErrNotFound); {
+		case lacks && surplus: // a node that the update of the tree has removed
 			return nil
+		case lacks:
+			return fmt.Errorf("%w: the store lacks record %q, which the entries give", ErrDiverged, key)
+		case surplus || errA == nil && errB == nil && !bytes.Equal(a, b):
+			return fmt.Errorf("%w: record %q of the store differs from what the entries give", ErrDiverged, key)
 		}
 		return errors.Join(errA, errB)
 	}
-	for _, r := range []store.Reader{disk, again} {
-		if err := scan(ctx, r, prefixtree.KeyPrefix, func(key, _ []byte) error { return same(key) }); err != nil {
+	for _, prefix := range []byte{keyState, keySession, keyRecord, keyActivity, keyRow, keyStep, keyDocument, keyNamed, keySeal, keyEpoch, keyErasure, prefixtree.KeyPrefix} {
+		if err := cmp.Or(scan(ctx, disk, prefix, same), scan(ctx, again, prefix, same)); err != nil {
 			return err
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // metered counts what is read from a store and written to it.
 type metered struct {
 	store.Store
-	reads, steps, writes, bytes int // keys asked for, keys passed by iterators, keys and bytes written
+	reads, steps, writes, bytes int // keys asked for, keys passed by scans, keys and bytes written
 }
 
 func (m *metered) Get(key []byte) ([]byte, error) {
@@ -21,9 +21,13 @@ func (m *metered) Get(key []byte) ([]byte, error) {
 	return m.Store.Get(key)
 }
 
-func (m *metered) Iter(lower, upper []byte) (store.Iterator, error) {
-	it, err := m.Store.Iter(lower, upper)
-	return &meteredIterator{it, m}, err
+func (m *metered) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
+	return m.scan(m.Store, lower, upper, visit)
+}
+
+func (m *metered) scan(r store.Reader, lower, upper []byte, visit func(key, value []byte) error) error {
+	m.steps++
+	return r.Scan(lower, upper, func(key, value []byte) error { m.steps++; return visit(key, value) })
 }
 
 func (m *metered) Snapshot() (store.Snapshot, error) {
@@ -39,17 +43,6 @@ func (m *metered) Commit(writes []store.Write) error {
 	return m.Store.Commit(writes)
 }
 
-type meteredIterator struct {
-	store.Iterator
-	m *metered
-}
-
-func (i *meteredIterator) First() bool            { i.m.steps++; return i.Iterator.First() }
-func (i *meteredIterator) Last() bool             { i.m.steps++; return i.Iterator.Last() }
-func (i *meteredIterator) Next() bool             { i.m.steps++; return i.Iterator.Next() }
-func (i *meteredIterator) Prev() bool             { i.m.steps++; return i.Iterator.Prev() }
-func (i *meteredIterator) SeekGE(key []byte) bool { i.m.steps++; return i.Iterator.SeekGE(key) }
-
 type meteredSnapshot struct {
 	store.Snapshot
 	m *metered
@@ -60,9 +53,8 @@ func (s *meteredSnapshot) Get(key []byte) ([]byte, error) {
 	return s.Snapshot.Get(key)
 }
 
-func (s *meteredSnapshot) Iter(lower, upper []byte) (store.Iterator, error) {
-	it, err := s.Snapshot.Iter(lower, upper)
-	return &meteredIterator{it, s.m}, err
+func (s *meteredSnapshot) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
+	return s.m.scan(s.Snapshot, lower, upper, visit)
 }
 
 // cost is what something took of a store.

@@ -213,9 +213,9 @@ func (v *View) session(id string) (*sessionRecord, int64, error) {
 // Sessions lists sessions whose ids come after the given one, sorted by id. It returns at most countMax and [PageMax].
 func (v *View) Sessions(after string, countMax int) ([]SessionState, error) {
 	sessions := make([]SessionState, 0, min(countMax, PageMax))
-	err := scanRange(v.snap, append(sessionKey(after), 0), []byte{keySession + 1}, func(key, _ []byte) error {
+	err := v.snap.Scan(append(sessionKey(after), 0), []byte{keySession + 1}, func(key, _ []byte) error {
 		if len(sessions) >= min(countMax, PageMax) {
-			return errEnough
+			return store.ErrEnough
 		}
 		s, err := v.Session(string(key[1:]))
 		if err == nil {

@@ -155,15 +155,13 @@ func (m *Machine) reload() (err error) {
 	if found != (m.log.Size() > 0) {
 		return fmt.Errorf("%w: the ledger has %d entries, but the state is %s", ErrStop, m.log.Size(), map[bool]string{true: "there", false: "missing"}[found])
 	}
-	if found {
-		if err := m.loadDocument(); err != nil {
-			return err
-		}
-		if err := m.loadNonces(); err != nil {
-			return err
-		}
+	if err := errors.Join(m.names.extend(m.st, m.log.Size()), m.loadRecent(), m.loadPending()); err != nil || !found {
+		return err
 	}
-	return errors.Join(m.names.extend(m.st, m.log.Size()), m.loadRecent(), m.loadPending())
+	if err := m.loadDocument(); err != nil {
+		return err
+	}
+	return m.loadNonces()
 }
 
 func (m *Machine) loadDocument() (err error) {
@@ -232,14 +230,10 @@ func (m *Machine) adopt(doc *federation.Document) error {
 }
 
 func (m *Machine) loadPending() error {
-	it, err := m.st.Iter([]byte{keyPending}, []byte{keyPending + 1})
-	if err != nil {
-		return fmt.Errorf("read pending changes: %w", err)
-	}
-	for ok := it.First(); ok; ok = it.Next() {
-		m.pending[string(it.Key()[1:])] = true
-	}
-	return errors.Join(it.Err(), it.Close())
+	return m.st.Scan([]byte{keyPending}, []byte{keyPending + 1}, func(key, _ []byte) error {
+		m.pending[string(key[1:])] = true
+		return nil
+	})
 }
 
 // AppliedIndex returns the index and the term of the last Raft entry that was applied.
@@ -400,15 +394,15 @@ func (m *Machine) write(marks []store.Write) error {
 // markPending adds the state keys that the transaction changed to the pending ones. It returns the marks with which the store
 // remembers the new ones.
 func (m *Machine) markPending() (marks []store.Write) {
-	m.txn.Each(func(w *store.Write) {
+	for _, w := range m.txn.Writes() {
 		if w.Key[0] != keyState {
-			return
+			continue
 		}
 		if _, waits := m.pending[string(w.Key)]; !waits {
 			m.pending[string(w.Key)] = false
 			marks = append(marks, store.Write{Key: append([]byte{keyPending}, w.Key...)})
 		}
-	})
+	}
 	return marks
 }
 
@@ -438,7 +432,7 @@ func (m *Machine) updateCommitment() ([32]byte, error) {
 			m.txn.Delete(append([]byte{keyPending}, k...))
 		}
 	}
-	rest, err := m.updateTree(changes)
+	rest, err := prefixtree.Update(m.txn, changes)
 	if err != nil {
 		return rest, fmt.Errorf("update the state commitment: %w", err)
 	}

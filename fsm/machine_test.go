@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/pci"
 )
@@ -228,22 +229,15 @@ func TestNonceIsRememberedAndForgotten(t *testing.T) {
 	r.want(pci.RejectNonceReplay, a.Sign("session.open", open("s2"), "", nonce))
 }
 
-func (r *rig) count(prefix []byte) (n int) {
+// records returns the records whose keys begin with a prefix.
+func (r *rig) records(prefix string) []store.Write {
 	r.t.Helper()
-	upper := append([]byte(nil), prefix...)
+	upper := []byte(prefix)
 	upper[len(upper)-1]++
-	it, err := r.st.Iter(prefix, upper)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	for ok := it.First(); ok; ok = it.Next() {
-		n++
-	}
-	if err := it.Close(); err != nil {
-		r.t.Fatal(err)
-	}
-	return n
+	return storetest.Records(r.t, r.st, []byte(prefix), upper)
 }
+
+func (r *rig) count(prefix []byte) int { return len(r.records(string(prefix))) }
 
 func TestRefusalsAreLimitedPerMinute(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3, testfed.Lenient))

@@ -2,8 +2,8 @@ package fsm
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -94,19 +94,32 @@ func (v *View) Licences(from int64, countMax int) ([]market.Licence, error) {
 // Epochs lists the settlements of the market before the given epoch, newest first. It returns at most countMax and
 // [PageMax].
 func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
-	it, err := v.snap.Iter([]byte{keyEpoch}, epochKey(before))
-	if err != nil {
-		return nil, fmt.Errorf("list epochs: %w", err)
+	var head market.Head
+	if _, err := load(v.enc, v.snap, stateKeyOf(stateMarket, ""), &head); err != nil {
+		return nil, err
 	}
+	// Stores scan only forwards, and epochs without an entry have no record. So scan ever longer ranges, going back.
 	var all []outcome.Epoch
-	for ok := it.Last(); ok && len(all) < min(countMax, PageMax); ok = it.Prev() {
-		s, err := v.epochAt(it.Value())
-		if err != nil {
-			return nil, errors.Join(err, it.Close())
+	before, countMax = min(before, head.Epoch+1), min(countMax, PageMax)
+	for span := int64(PageMax); before > 0 && len(all) < countMax; span *= 2 {
+		from := before - min(span, before)
+		var records [][]byte
+		if err := v.snap.Scan(epochKey(from), epochKey(before), func(_, record []byte) error {
+			records = append(records, slices.Clone(record))
+			return nil
+		}); err != nil {
+			return nil, fmt.Errorf("list epochs: %w", err)
 		}
-		all = append(all, *s)
+		for i := len(records) - 1; i >= 0 && len(all) < countMax; i-- {
+			e, err := v.epochAt(records[i])
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, *e)
+		}
+		before = from
 	}
-	return all, errors.Join(it.Err(), it.Close())
+	return all, nil
 }
 
 func (v *View) epochAt(record []byte) (*outcome.Epoch, error) {

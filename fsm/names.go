@@ -87,14 +87,7 @@ func (n *names) hash(name entryName) (rows [nameHashes]int64, mark byte) {
 
 // extend adds the complete groups of a ledger of a size, whose rows r has.
 func (n *names) extend(r store.Reader, size int64) error {
-	from, to := n.size.Load(), named(size)
-	if from >= to {
-		return nil
-	}
-	return scanRows(r, from, to, func(index int64, row *row) error {
-		n.addRow(index, row)
-		return nil
-	})
+	return scanRows(r, n.size.Load(), named(size), n.addRow)
 }
 
 // addRow adds the next entry. Searches see it when its group is complete.
@@ -172,11 +165,10 @@ func (b *nameBlock) find(rows *[nameHashes]int64, last int64, kind nameKind, mar
 func (es entries) find(name entryName, is func(*Entry) bool) (*Entry, error) {
 	covered := min(es.names.size.Load(), named(es.size))
 	var newest []int64
-	if err := scanRows(es.committed, covered, es.size, func(index int64, r *row) error {
+	if err := scanRows(es.committed, covered, es.size, func(index int64, r *row) {
 		if name.isOf(r) {
 			newest = append(newest, index)
 		}
-		return nil
 	}); err != nil {
 		return nil, err
 	}
@@ -233,10 +225,7 @@ func (m *Machine) nameEntries() {
 // loadRecent reads the rows of the entries that the filters do not cover.
 func (m *Machine) loadRecent() error {
 	m.recent = m.recent[:0]
-	return scanRows(m.st, m.names.size.Load(), m.log.Size(), func(_ int64, r *row) error {
-		m.recent = append(m.recent, *r)
-		return nil
-	})
+	return scanRows(m.st, m.names.size.Load(), m.log.Size(), func(_ int64, r *row) { m.recent = append(m.recent, *r) })
 }
 
 func isProof(digest [32]byte) func(*Entry) bool {

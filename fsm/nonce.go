@@ -55,12 +55,17 @@ func (m *Machine) loadNonces() error {
 		return failed
 	}
 	m.nonces = newNonces(first, since)
-	return es.rows(first, func(index int64, r *row) error {
-		if r.proof {
+	add := func(index int64, r *row) {
+		if r.proof && index >= first {
 			m.nonces.young.newest[r.nonce] = index
 		}
-		return nil
-	})
+	}
+	named := m.names.size.Load()
+	err := scanRows(m.st, first, named, add)
+	for i := range m.recent { // the store may not have these yet
+		add(named+int64(i), &m.recent[i])
+	}
+	return err
 }
 
 // add adds the nonce of an entry with the log time timeMillis. The entry before it has the log time beforeMillis.

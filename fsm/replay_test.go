@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/prefixtree"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/pci"
 )
@@ -253,15 +254,8 @@ func (r *rig) plainState() [32]byte {
 		return sha256.Sum256(append(append([]byte{1}, left[:]...), right[:]...))
 	}
 	rest := prefixtree.Build(func(yield func(key, value [32]byte) bool) {
-		it, err := r.st.Iter([]byte("S"), []byte("T"))
-		if err != nil {
-			r.t.Fatal(err)
-		}
-		for ok := it.First(); ok; ok = it.Next() {
-			yield(sha256.Sum256(it.Key()), sha256.Sum256(it.Value()))
-		}
-		if err := it.Close(); err != nil {
-			r.t.Fatal(err)
+		for _, w := range storetest.Records(r.t, r.st, []byte("S"), []byte("T")) {
+			yield(sha256.Sum256(w.Key), sha256.Sum256(w.Value))
 		}
 	})
 	sessions := root(chunks)
@@ -322,12 +316,8 @@ func TestCorruptionIsFound(t *testing.T) {
 		for _, del := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s deleted %v", prefix, del), func(t *testing.T) {
 				r := build(t)
-				it, err := r.st.Iter([]byte(prefix), nil)
-				if err != nil || !it.First() || !strings.HasPrefix(string(it.Key()), prefix) {
-					t.Fatalf("no key under %s: %v", prefix, err)
-				}
-				key, value := append([]byte(nil), it.Key()...), append([]byte(nil), it.Value()...)
-				_ = it.Close()
+				first := r.records(prefix)[0]
+				key, value := first.Key, first.Value
 				if value = append(value, 0); len(value) > 1 {
 					value = value[:len(value)-1]
 				}
@@ -335,7 +325,7 @@ func TestCorruptionIsFound(t *testing.T) {
 				if err := r.st.Commit([]store.Write{{Key: key, Value: value, Delete: del}}); err != nil {
 					t.Fatal(err)
 				}
-				_, err = fsm.Rederive(ctx, r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
+				_, err := fsm.Rederive(ctx, r.st, store.NewMemory(), fsm.Config{Region: "a"}, quiet)
 				if err2 := fsm.Check(ctx, r.st, fsm.Config{Region: "a"}, quiet); err == nil && err2 == nil {
 					t.Errorf("neither check found the damage to %q", key)
 				}

@@ -108,45 +108,28 @@ func readRow(g store.Getter, index int64) (row, error) {
 // entries reads rows and entries, including those of the current transaction.
 type entries struct {
 	store.Getter
-	size int64
-	// scan visits the records lower ≤ key < upper in order.
-	scan      func(lower, upper []byte, visit func(key, value []byte) error) error
+	size      int64
 	committed store.Reader // without the current transaction
 	names     *names
 }
 
-func (m *Machine) entries() entries {
-	return entries{m.txn, m.log.Size(), func(lower, upper []byte, visit func(key, value []byte) error) error {
-		return m.txn.Scan(m.st, lower, upper, visit)
-	}, m.st, m.names}
-}
+func (m *Machine) entries() entries { return entries{m.txn, m.log.Size(), m.st, m.names} }
 
 func (v *View) entries() (entries, error) {
 	size, err := v.Ledger().Size()
-	return entries{v.snap, size, func(lower, upper []byte, visit func(key, value []byte) error) error {
-		return scanRange(v.snap, lower, upper, visit)
-	}, v.snap, v.names}, err
-}
-
-// rows visits the rows from an index on.
-func (es entries) rows(from int64, visit func(index int64, r *row) error) error {
-	return es.scan(numbered(keyRow, from), numbered(keyRow, es.size), eachRow(from, visit))
+	return entries{v.snap, size, v.snap, v.names}, err
 }
 
 // scanRows visits the rows from ≤ index < to.
-func scanRows(r store.Reader, from, to int64, visit func(index int64, r *row) error) error {
-	return scanRange(r, numbered(keyRow, from), numbered(keyRow, to), eachRow(from, visit))
-}
-
-func eachRow(from int64, visit func(index int64, r *row) error) func(key, value []byte) error {
-	var r row
-	return func(_, value []byte) (err error) {
-		if r, err = parseRow(value); err == nil {
-			err = visit(from, &r)
+func scanRows(r store.Reader, from, to int64, visit func(index int64, r *row)) error {
+	var next row
+	return r.Scan(numbered(keyRow, from), numbered(keyRow, to), func(_, value []byte) (err error) {
+		if next, err = parseRow(value); err == nil {
+			visit(from, &next)
+			from++
 		}
-		from++
 		return err
-	}
+	})
 }
 
 func (es entries) entry(index int64) (*Entry, error) {

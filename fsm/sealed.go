@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/prefixtree"
 	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/fsm/store"
 )
 
 // sealedViewsMax is the number of sealed states that are kept: the newest certified one, and all later ones.
@@ -254,9 +255,9 @@ type SealCertificate struct {
 
 // CertificatesFrom lists the certificates of the seals from a number on, in order. It returns at most countMax.
 func (v *View) CertificatesFrom(number int64, countMax int) (list []SealCertificate, err error) {
-	err = scanRange(v.snap, certificateKey(max(number, 0)), []byte{keyCertificate + 1}, func(key, value []byte) error {
+	err = v.snap.Scan(certificateKey(max(number, 0)), []byte{keyCertificate + 1}, func(key, value []byte) error {
 		if len(list) >= countMax {
-			return errEnough
+			return store.ErrEnough
 		}
 		number, signed, err := splitCertificate(key, value)
 		if err != nil {

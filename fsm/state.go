@@ -175,9 +175,9 @@ func save(e encoding, t *store.Txn, key []byte, v any) error {
 // list decodes the records with a name from a key on, at most countMax and [PageMax].
 func list[T any](v *View, name string, from []byte, countMax int) (items []T, err error) {
 	_, upper := stateRange(name)
-	err = scanRange(v.snap, from, upper, func(key, value []byte) error {
+	err = v.snap.Scan(from, upper, func(key, value []byte) error {
 		if len(items) >= min(countMax, PageMax) {
-			return errEnough
+			return store.ErrEnough
 		}
 		var item T
 		if err := v.enc.dec.Unmarshal(value, &item); err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -453,5 +454,35 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 	}
 	if err := m.ApplyEntries([][]byte{with(at, fmt.Sprintf(`"index":%d`, at), `"index":1`)}); !errors.Is(err, fsm.ErrDiverged) {
 		t.Errorf("without a market: %v", err)
+	}
+}
+
+// Epochs are listed newest first, also across long times without a proof, which leave gaps in their numbers.
+func TestEpochsAreListedAcrossGaps(t *testing.T) {
+	r := newRig(t, testfed.New(1, 3, testfed.Market))
+	a := r.trader("alice")
+	for i, hours := range []int64{1, 1, 5 * fsm.PageMax, 1} {
+		r.now += hours * hour
+		a.agent.NowMillis = r.now
+		r.want(pci.Success, a.agent.Sign("session.open", open(fmt.Sprint("s", i)), ""))
+	}
+	for _, test := range []struct {
+		before int64
+		limit  int
+		want   []int64
+	}{
+		{math.MaxInt64, 10, []int64{5003, 5002, 2, 1}},
+		{5003, 2, []int64{5002, 2}},
+		{4000, 10, []int64{2, 1}},
+		{1, 10, nil},
+	} {
+		epochs, err := r.view().Epochs(test.before, test.limit)
+		var got []int64
+		for _, e := range epochs {
+			got = append(got, e.Number)
+		}
+		if err != nil || !slices.Equal(got, test.want) {
+			t.Errorf("%d epochs before %d: got %v, %v, want %v", test.limit, test.before, got, err, test.want)
+		}
 	}
 }

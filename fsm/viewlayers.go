@@ -6,6 +6,7 @@ import (
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/fsm/store"
 )
 
 // SessionState is a session with its NTU state and its budgets.
@@ -66,9 +67,9 @@ type Limited struct {
 // Limited lists agents whose breakers are not clear, sorted by id, at most countMax.
 func (v *View) Limited(countMax int) (all []Limited, err error) {
 	lower, upper := stateRange(stateLimited)
-	err = scanRange(v.snap, lower, upper, func(key, value []byte) error {
+	err = v.snap.Scan(lower, upper, func(key, value []byte) error {
 		if len(all) >= countMax {
-			return errEnough
+			return store.ErrEnough
 		}
 		var l Limited
 		if err := v.enc.dec.Unmarshal(value, &l.Breaker); err != nil {

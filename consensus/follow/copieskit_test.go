@@ -3,7 +3,6 @@ package follow
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/internal/testfed"
 )
 
@@ -190,18 +190,14 @@ func forgetSession(t testing.TB, st store.Store, id string) {
 // deleteLastWith deletes the last record whose value contains the text.
 func deleteLastWith(t *testing.T, st store.Store, text string) {
 	t.Helper()
-	it, err := st.Iter(nil, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
 	var key []byte
-	for ok := it.First(); ok; ok = it.Next() {
-		if bytes.Contains(it.Value(), []byte(text)) {
-			key = append(key[:0], it.Key()...)
+	for _, r := range storetest.Records(t, st, nil, nil) {
+		if bytes.Contains(r.Value, []byte(text)) {
+			key = r.Key
 		}
 	}
-	if err := errors.Join(it.Err(), it.Close()); err != nil || key == nil {
-		t.Fatalf("no record has %q: %v", text, err)
+	if key == nil {
+		t.Fatalf("no record has %q", text)
 	}
 	if err := st.Commit([]store.Write{{Key: key, Delete: true}}); err != nil {
 		t.Fatal(err)
@@ -210,16 +206,12 @@ func deleteLastWith(t *testing.T, st store.Store, text string) {
 
 func deleteAll(t *testing.T, st store.Store, prefix byte) {
 	t.Helper()
-	it, err := st.Iter([]byte{prefix}, []byte{prefix + 1})
-	if err != nil {
-		t.Fatal(err)
+	writes := storetest.Records(t, st, []byte{prefix}, []byte{prefix + 1})
+	for i := range writes {
+		writes[i].Delete = true
 	}
-	var writes []store.Write
-	for ok := it.First(); ok; ok = it.Next() {
-		writes = append(writes, store.Write{Key: append([]byte(nil), it.Key()...), Delete: true})
-	}
-	if err := errors.Join(it.Err(), it.Close()); err != nil || len(writes) == 0 {
-		t.Fatalf("%d records: %v", len(writes), err)
+	if len(writes) == 0 {
+		t.Fatalf("no record begins with %q", prefix)
 	}
 	if err := st.Commit(writes); err != nil {
 		t.Fatal(err)

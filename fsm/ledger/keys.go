@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 
@@ -25,6 +26,10 @@ func Series() []store.Series {
 
 func appendNumberKey(dst []byte, prefix byte, n int64) []byte {
 	return appendNumber(append(dst, prefix), n)
+}
+
+func isKey(key []byte, prefix byte, n int64) bool {
+	return bytes.Equal(key, appendNumberKey(make([]byte, 0, 1+numberBytes), prefix, n))
 }
 
 // appendNumber and readNumber encode numbers that are never negative.

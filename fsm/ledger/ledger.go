@@ -1,8 +1,8 @@
 // Package ledger stores a region's entries as the leaves of an RFC 6962 Merkle tree. It also stores the hashes of all
 // complete subtrees, in the order of golang.org/x/mod/sumdb/tlog, which computes the tree.
 //
-// An entry's index never changes. Append writes through a [KV]: a caller that drops the KV and calls Reset undoes the
-// append completely. Any RFC 6962 verifier can check the proofs.
+// An entry's index never changes. Append writes through a [KV]: to undo an append, drop the KV and open the
+// Log again. Any RFC 6962 verifier can check the proofs.
 //
 // The package does not interpret entries and does not decide which ones may be appended. A [Log] has one writer and no
 // lock. A [View] has no state, so it is as safe for concurrent use as its reader.
@@ -125,22 +125,7 @@ func (l *Log) load(view View, size int64) error {
 	if err != nil {
 		return err
 	}
-	stored, err := tlog.StoredHashes(size-1, last, &l.edge)
-	if err != nil {
-		return fmt.Errorf("hashing entry %d: %w", size-1, err)
-	}
-	first := tlog.StoredHashIndex(0, size-1)
-	for i, want := range stored {
-		got, err := view.storedHash(first + int64(i))
-		if err != nil {
-			return err
-		}
-		if got != want {
-			return wrongHash(size-1, first+int64(i), got, want)
-		}
-	}
-	l.edge.push(stored)
-	return nil
+	return view.checkNext(&l.edge, last)
 }
 
 // Size returns the number of entries.
@@ -181,15 +166,6 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 	kv.Set(l.key, appendNumber(nil, l.edge.size))
 	return index, nil
 }
-
-// Mark is a state of a Log to which Reset can return.
-type Mark struct{ edge edge }
-
-// Mark returns the current state.
-func (l *Log) Mark() Mark { return Mark{l.edge} }
-
-// Reset returns to the state in m. Call it after dropping the KV of later appends.
-func (l *Log) Reset(m Mark) { l.edge = m.edge }
 
 // EmptyRoot returns the root of an empty tree, SHA-256 of the empty string (RFC 6962 §2.1).
 func EmptyRoot() Hash {

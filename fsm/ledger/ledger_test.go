@@ -235,7 +235,7 @@ func TestAppendRefuses(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			writes := txn.Len()
+			writes := len(txn.Writes())
 			if _, err := log.Append(txn, test.entry); !errors.Is(err, test.want) {
 				t.Fatalf("error is %v, want %v", err, test.want)
 			}
@@ -243,8 +243,8 @@ func TestAppendRefuses(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if test.want != nil && (txn.Len() != writes || log.Size() != 1 || after != root) {
-				t.Fatalf("a refused entry left %d writes and size %d", txn.Len()-writes, log.Size())
+			if test.want != nil && (len(txn.Writes()) != writes || log.Size() != 1 || after != root) {
+				t.Fatalf("a refused entry left %d writes and size %d", len(txn.Writes())-writes, log.Size())
 			}
 			if test.want == nil && log.Size() != 2 {
 				t.Fatalf("size is %d", log.Size())
@@ -277,7 +277,7 @@ func TestLogModel(t *testing.T) {
 		txn := store.NewTxn(st)
 		child := txn.Child()
 		add := func(t *rapid.T) {
-			mark, size := log.Mark(), log.Size()
+			before, size := *log, log.Size()
 			drop := rapid.IntRange(0, 3).Draw(t, "drop") == 0
 			var some [][]byte
 			for range rapid.IntRange(1, 9).Draw(t, "entries") {
@@ -289,7 +289,7 @@ func TestLogModel(t *testing.T) {
 			}
 			if drop {
 				child.Reset()
-				log.Reset(mark)
+				*log = before
 				if log.Size() != size {
 					t.Fatalf("size is %d after a drop, want %d", log.Size(), size)
 				}

@@ -87,25 +87,24 @@ func (v View) Entries(from, to int64, bytesMax int) (entries [][]byte, err error
 	if from >= to {
 		return nil, nil
 	}
-	it, err := v.Iter(appendNumberKey(nil, prefixEntry, from), appendNumberKey(nil, prefixEntry, to))
-	if err != nil {
-		return nil, fmt.Errorf("reading entries from %d: %w", from, err)
-	}
-	defer func() { err = errors.Join(err, it.Close()) }()
 	total := 0
-	for ok := it.First(); from < to; ok = it.Next() {
-		if !ok || string(it.Key()) != string(appendNumberKey(nil, prefixEntry, from)) {
-			if err := it.Err(); err != nil {
-				return nil, fmt.Errorf("reading entry %d: %w", from, err)
-			}
-			return nil, missing(PartEntry, from)
+	err = v.Scan(appendNumberKey(nil, prefixEntry, from), appendNumberKey(nil, prefixEntry, to), func(key, entry []byte) error {
+		if !isKey(key, prefixEntry, from) {
+			return missing(PartEntry, from)
 		}
-		total += len(it.Value())
-		if len(entries) > 0 && total > bytesMax {
-			break
+		if total += len(entry); len(entries) > 0 && total > bytesMax {
+			to = from
+			return store.ErrEnough
 		}
-		entries = append(entries, append(make([]byte, 0, len(it.Value())), it.Value()...))
+		entries = append(entries, append([]byte{}, entry...))
 		from++
+		return nil
+	})
+	if err == nil && from < to {
+		err = missing(PartEntry, from)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("reading entry %d: %w", from, err)
 	}
 	return entries, nil
 }

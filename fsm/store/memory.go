@@ -2,10 +2,16 @@ package store
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"math"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
+	"github.com/fxamacker/cbor/v2"
 	"github.com/tidwall/btree"
 )
 
@@ -19,9 +25,9 @@ type Memory struct {
 	series []Series
 	mu     sync.RWMutex
 	counts []uint64                  // guarded by mu; number of records of each series
-	tree   *btree.BTreeG[memoryItem] // guarded by mu
+	tree   *btree.BTreeG[memoryItem] // guarded by mu; nil once closed
 	frozen *btree.BTreeG[memoryItem] // guarded by mu; an immutable copy of tree, or nil if a Commit has changed tree since
-	open   int                       // guarded by mu; number of open snapshots and iterators
+	open   atomic.Int64              // number of open snapshots; increased only under mu
 	closed bool                      // guarded by mu
 }
 
@@ -42,13 +48,13 @@ func NewMemory(series ...Series) *Memory {
 func (m *Memory) Get(key []byte) ([]byte, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	if m.closed {
-		return nil, ErrClosed
-	}
 	return memoryGet(m.tree, key)
 }
 
 func memoryGet(tree *btree.BTreeG[memoryItem], key []byte) ([]byte, error) {
+	if tree == nil {
+		return nil, ErrClosed
+	}
 	item, ok := tree.Get(memoryItem{key: key})
 	if !ok {
 		return nil, ErrNotFound
@@ -95,8 +101,17 @@ func (m *Memory) Sync() error {
 	return nil
 }
 
-// acquire returns an immutable copy of the current state, and counts its reader. The reader must call release.
-func (m *Memory) acquire() (*btree.BTreeG[memoryItem], error) {
+// Scan implements Store.
+func (m *Memory) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
+	snap, err := m.Snapshot()
+	if err != nil {
+		return err
+	}
+	return errors.Join(snap.Scan(lower, upper, visit), snap.Close())
+}
+
+// Snapshot implements Store.
+func (m *Memory) Snapshot() (Snapshot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
@@ -105,32 +120,10 @@ func (m *Memory) acquire() (*btree.BTreeG[memoryItem], error) {
 	if m.frozen == nil {
 		m.frozen = m.tree.Copy()
 	}
-	m.open++
-	return m.frozen, nil
-}
-
-func (m *Memory) release() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.open--
-}
-
-// Iter implements Store.
-func (m *Memory) Iter(lower, upper []byte) (Iterator, error) {
-	tree, err := m.acquire()
-	if err != nil {
-		return nil, err
-	}
-	return newMemoryIterator(m, tree, lower, upper), nil
-}
-
-// Snapshot implements Store.
-func (m *Memory) Snapshot() (Snapshot, error) {
-	tree, err := m.acquire()
-	if err != nil {
-		return nil, err
-	}
-	return &memorySnapshot{store: m, tree: tree}, nil
+	m.open.Add(1)
+	s := &memorySnapshot{open: &m.open}
+	s.tree.Store(m.frozen)
+	return s, nil
 }
 
 // Clone returns an independent store with the same content. It copies a part of the tree only when that part changes.
@@ -150,122 +143,85 @@ func (m *Memory) Close() error {
 	if m.closed {
 		return ErrClosed
 	}
-	if m.open > 0 {
-		return fmt.Errorf("closing the store: %w (%d)", ErrInUse, m.open)
+	if n := m.open.Load(); n > 0 {
+		return fmt.Errorf("closing the store: %w (%d)", ErrInUse, n)
 	}
 	m.closed, m.tree, m.frozen = true, nil, nil
 	return nil
 }
 
 type memorySnapshot struct {
-	store *Memory
-	mu    sync.RWMutex
-	tree  *btree.BTreeG[memoryItem] // guarded by mu; nil once closed
+	open *atomic.Int64                            // of the store
+	tree atomic.Pointer[btree.BTreeG[memoryItem]] // nil once closed
 }
 
-func (s *memorySnapshot) Get(key []byte) ([]byte, error) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.tree == nil {
-		return nil, ErrClosed
-	}
-	return memoryGet(s.tree, key)
-}
+func (s *memorySnapshot) Get(key []byte) ([]byte, error) { return memoryGet(s.tree.Load(), key) }
 
-func (s *memorySnapshot) Iter(lower, upper []byte) (Iterator, error) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	if s.tree == nil {
-		return nil, ErrClosed
+func (s *memorySnapshot) Scan(lower, upper []byte, visit func(key, value []byte) error) (err error) {
+	tree := s.tree.Load()
+	if tree == nil {
+		return ErrClosed
 	}
-	s.store.mu.Lock()
-	s.store.open++
-	s.store.mu.Unlock()
-	return newMemoryIterator(s.store, s.tree, lower, upper), nil
+	tree.Ascend(memoryItem{key: lower}, func(item memoryItem) bool {
+		if upper != nil && bytes.Compare(item.key, upper) >= 0 {
+			return false
+		}
+		err = visit(item.key, item.value)
+		return err == nil
+	})
+	if errors.Is(err, ErrEnough) {
+		return nil
+	}
+	return err
 }
 
 func (s *memorySnapshot) Close() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.tree == nil {
+	if s.tree.Swap(nil) == nil {
 		return ErrClosed
 	}
-	s.tree = nil
-	s.store.release()
+	s.open.Add(-1)
 	return nil
 }
 
-type memoryIterator struct {
-	store        *Memory
-	iter         btree.IterG[memoryItem]
-	lower, upper []byte
-	on           bool
-	closed       bool
-}
+// memoryFile is the file of a checkpoint: a CBOR array of all records, each an array of key and value.
+const memoryFile = "memory.cbor"
 
-func newMemoryIterator(m *Memory, tree *btree.BTreeG[memoryItem], lower, upper []byte) *memoryIterator {
-	return &memoryIterator{store: m, iter: tree.Iter(), lower: bytes.Clone(lower), upper: bytes.Clone(upper)}
-}
-
-// settle records whether the iterator is on a key within its bounds after a move.
-func (i *memoryIterator) settle(moved bool) bool {
-	key := i.iter.Item().key
-	i.on = moved && bytes.Compare(key, i.lower) >= 0 && (i.upper == nil || bytes.Compare(key, i.upper) < 0)
-	return i.on
-}
-
-func (i *memoryIterator) First() bool { return i.SeekGE(i.lower) }
-
-func (i *memoryIterator) Last() bool {
-	switch {
-	case i.closed:
-		return false
-	case i.upper != nil && i.iter.Seek(memoryItem{key: i.upper}):
-		return i.settle(i.iter.Prev())
-	}
-	return i.settle(i.iter.Last())
-}
-
-func (i *memoryIterator) SeekGE(key []byte) bool {
-	if i.closed {
-		return false
-	}
-	if bytes.Compare(key, i.lower) < 0 {
-		key = i.lower
-	}
-	return i.settle(i.iter.Seek(memoryItem{key: key}))
-}
-
-func (i *memoryIterator) Next() bool { return i.on && i.settle(i.iter.Next()) }
-func (i *memoryIterator) Prev() bool { return i.on && i.settle(i.iter.Prev()) }
-
-func (i *memoryIterator) Key() []byte {
-	if !i.on {
+// Checkpoint implements Store, but does not sync the file.
+func (m *Memory) Checkpoint(dir string) error {
+	records := [][2][]byte{}
+	if err := m.Scan(nil, nil, func(key, value []byte) error {
+		records = append(records, [2][]byte{key, value}) // the records of a tree never change
 		return nil
+	}); err != nil {
+		return err
 	}
-	return i.iter.Item().key
-}
-
-func (i *memoryIterator) Value() []byte {
-	if !i.on {
-		return nil
+	b, err := cbor.Marshal(records)
+	if err == nil {
+		err = os.Mkdir(dir, 0o700)
 	}
-	return i.iter.Item().value
-}
-
-func (i *memoryIterator) Err() error {
-	if i.closed {
-		return ErrClosed
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, memoryFile), b, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("writing the checkpoint: %w", err)
 	}
 	return nil
 }
 
-func (i *memoryIterator) Close() error {
-	if i.closed {
-		return ErrClosed
+// OpenMemory loads the checkpoint in dir into a new store with these series. The store does not write to dir.
+func OpenMemory(dir string, series ...Series) (*Memory, error) {
+	b, err := os.ReadFile(filepath.Join(dir, memoryFile)) // #nosec G304 -- the caller names the directory it owns
+	mode, errMode := cbor.DecOptions{MaxArrayElements: math.MaxInt32}.DecMode()
+	var records [][2][]byte
+	if err = errors.Join(err, errMode); err == nil {
+		err = mode.Unmarshal(b, &records)
 	}
-	i.closed, i.on = true, false
-	i.iter.Release()
-	i.store.release()
-	return nil
+	m := NewMemory(series...)
+	for i := 0; i < len(records) && err == nil; i++ {
+		err = m.Commit([]Write{{Key: records[i][0], Value: records[i][1]}})
+	}
+	if err != nil {
+		return nil, fmt.Errorf("reading the checkpoint in %s: %w", dir, err)
+	}
+	return m, nil
 }

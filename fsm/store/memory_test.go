@@ -65,20 +65,14 @@ func TestOpenMemoryRefuses(t *testing.T) {
 	if _, err := openBytes(t, good); err != nil {
 		t.Fatalf("the unchanged file: %v", err)
 	}
-	head := bytes.IndexByte(good, 0x82) // start of the first record
 	for _, test := range []struct {
 		name, want string
 		file       []byte
 	}{
 		{"empty", "EOF", nil},
-		{"other format", "format", bytes.Replace(good, []byte("bizra"), []byte("pizza"), 1)},
-		{"other version", "version 2", append(append(bytes.Clone(good[:head-2]), 2), good[head-1:]...)},
-		{"cut", "record 1", good[:len(good)-1]},
-		{"more", "follows", append(bytes.Clone(good), 0)},
-		{"more than a few", "follows", append(bytes.Clone(good), good...)},
-		{"out of order", "does not come after", bytes.Replace(good, []byte("Ab"), []byte("Aa"), 1)},
-		{"empty key", "empty key", append(bytes.Clone(good[:head]), 0x82, 0x40, 0x40)},
-		{"record of three", "record 0", append(bytes.Clone(good[:head]), 0x83, 0x41, 'a', 0x40, 0x40)},
+		{"cut", "EOF", good[:len(good)-1]},
+		{"more", "extraneous", append(bytes.Clone(good), 0)},
+		{"empty key", "empty key", []byte{0x81, 0x82, 0x40, 0x40}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			_, err := openBytes(t, test.file)

@@ -4,7 +4,7 @@
 // A store promises:
 //   - A Commit is atomic. Once it returns, every later read sees it.
 //   - After a crash, the store has the first n commits, for some n. It has everything that was committed before the last Sync.
-//   - A Snapshot and an Iterator see the state at the moment when they were made.
+//   - A Snapshot and a Scan see the state at the moment when they began.
 //
 // A [Series] is a part of the key space to which records are only appended. A store refuses to change them, and may
 // keep them in files.
@@ -28,14 +28,16 @@ const (
 var (
 	// ErrNotFound is returned by Get if there is no such key.
 	ErrNotFound = errors.New("key not found")
-	// ErrClosed is returned by every method of a store after its Close, and of a snapshot or an iterator after its own.
+	// ErrClosed is returned by every method of a store after its Close, and of a snapshot after its own.
 	ErrClosed = errors.New("store is closed")
-	// ErrInUse is returned by Close while snapshots or iterators are open. The store stays open.
-	ErrInUse = errors.New("store has open snapshots or iterators")
+	// ErrInUse is returned by Close while snapshots are open or scans run. The store stays open.
+	ErrInUse = errors.New("store has open snapshots")
 	// ErrTooLarge is returned by Commit if a key, a value or all of them together exceed a limit.
 	ErrTooLarge = errors.New("write exceeds a limit of the store")
 	// ErrEmptyKey is returned by Commit for an empty key.
 	ErrEmptyKey = errors.New("empty key")
+	// ErrEnough is returned by the visitor of a Scan to end it early, without an error.
+	ErrEnough = errors.New("enough records")
 )
 
 // Getter reads single keys.
@@ -47,27 +49,10 @@ type Getter interface {
 // Reader reads one state of a store.
 type Reader interface {
 	Getter
-	// Iter iterates over lower ≤ key < upper in the order of bytes.Compare. A nil bound is open. The iterator sees the state
-	// at the moment of the call. The caller must close it.
-	Iter(lower, upper []byte) (Iterator, error)
-}
-
-// Iterator iterates over a range of keys. Call First, Last or SeekGE before the first Next or Prev. Each of these methods
-// reports whether the iterator is on a key. If it is not, Key and Value return nil, and Next and Prev do nothing until it is
-// positioned again. The results of Key and Value are valid until the next move, and must not be changed. Only one goroutine
-// at a time may use an iterator.
-type Iterator interface {
-	First() bool
-	Last() bool
-	// SeekGE moves to the first key ≥ key inside the bounds.
-	SeekGE(key []byte) bool
-	Next() bool
-	Prev() bool
-	Key() []byte
-	Value() []byte
-	// Err returns the error that ended the iteration, or nil at the end of the range.
-	Err() error
-	Close() error
+	// Scan calls visit with the records lower ≤ key < upper, in the order of bytes.Compare. A nil bound is open. It sees the
+	// state at the moment of the call, and visit may use the store. The arguments of visit are valid until it returns, and
+	// must not be changed. Scan ends with the first error of visit, and returns it unless it is ErrEnough.
+	Scan(lower, upper []byte, visit func(key, value []byte) error) error
 }
 
 // Write is one change of a Commit. Deleting an absent key is not an error.
@@ -88,7 +73,7 @@ type Store interface {
 	// Checkpoint writes a durable copy of the store, with all commits so far, into dir. dir must not exist, and its parent
 	// must. If the file system supports hard links, the copy shares files with the store.
 	Checkpoint(dir string) error
-	// Close closes the store. While snapshots or iterators are open, it returns ErrInUse and changes nothing.
+	// Close closes the store. While snapshots are open or scans run, it returns ErrInUse and changes nothing.
 	Close() error
 }
 

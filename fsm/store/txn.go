@@ -2,7 +2,6 @@ package store
 
 import (
 	"bytes"
-	"errors"
 	"slices"
 )
 
@@ -20,7 +19,6 @@ type Txn struct {
 	writes []Write // one for each key. Their bytes never change, so a parent can take them over.
 	index  index   // of writes by key; used if there are more than txnScanMax
 	arena  *arena
-	order  order
 }
 
 // NewTxn returns an empty transaction over base.
@@ -86,16 +84,6 @@ func (t *Txn) add(w Write) {
 	}
 }
 
-// Each visits t's own writes, in the order in which their keys were first written. visit must not write.
-func (t *Txn) Each(visit func(*Write)) {
-	for i := range t.writes {
-		visit(&t.writes[i])
-	}
-}
-
-// Len returns the number of t's own writes.
-func (t *Txn) Len() int { return len(t.writes) }
-
 // Merge moves the writes of a child into its parent. It panics if t is not a child, because its writes would be lost.
 func (t *Txn) Merge() {
 	if t.parent == nil {
@@ -111,12 +99,11 @@ func (t *Txn) Merge() {
 	t.Reset()
 }
 
-// Writes returns t's own writes, sorted by key. The caller may append to the result but must not change it. It is valid
-// until the next call of Writes, and until the outermost Txn is reset.
-func (t *Txn) Writes() []Write { return t.order.sorted(t.writes) }
+// Writes returns t's own writes, in the order in which their keys were first written. The caller must not change them. They are
+// valid until t changes.
+func (t *Txn) Writes() []Write { return t.writes }
 
-// Reset discards all writes of t. If t is the outermost Txn, its children must be empty, and earlier results of Writes
-// and Each become invalid.
+// Reset discards all writes of t. If t is the outermost Txn, its children must be empty.
 func (t *Txn) Reset() {
 	used := len(t.writes)
 	clear(t.writes)
@@ -125,7 +112,6 @@ func (t *Txn) Reset() {
 	}
 	if t.parent == nil {
 		t.arena.reset()
-		t.order.reset(used)
 	}
 }
 
@@ -135,54 +121,35 @@ func keep(used int) int { return max(txnKeepMin, 8*used) }
 
 const txnKeepMin = 64
 
-// Scan visits the records lower ≤ key < upper in order, as t sees them. base is the reader under the outermost Txn.
-// Scan ends with the first error of visit. visit must not write in that range, nor keep its arguments.
+// Scan is [Reader.Scan] for the records as t sees them. base is the reader under the outermost Txn. visit must not write in
+// the range, nor return [ErrEnough].
 func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byte) error) error {
-	it, err := base.Iter(lower, upper)
-	if err != nil {
-		return err
-	}
-	under := it.First()
-	for _, w := range t.within(lower, upper) {
-		for ; under && bytes.Compare(it.Key(), w.Key) < 0; under = it.Next() {
-			if err := visit(it.Key(), it.Value()); err != nil {
-				return errors.Join(err, it.Close())
-			}
-		}
-		if under && bytes.Equal(it.Key(), w.Key) {
-			under = it.Next()
-		}
-		if w.Delete {
-			continue
-		}
-		if err := visit(w.Key, w.Value); err != nil {
-			return errors.Join(err, it.Close())
-		}
-	}
-	for ; under; under = it.Next() {
-		if err := visit(it.Key(), it.Value()); err != nil {
-			return errors.Join(err, it.Close())
-		}
-	}
-	return errors.Join(it.Err(), it.Close())
-}
-
-// within returns the newest writes of t and its parents in a range, sorted by key.
-func (t *Txn) within(lower, upper []byte) []Write {
-	var writes []Write
-	seen := map[string]struct{}{}
+	var own []Write // the newest write of each key in the range
 	for at := t; at != nil; at = at.parent {
 		for _, w := range at.writes {
-			if bytes.Compare(w.Key, lower) < 0 || upper != nil && bytes.Compare(w.Key, upper) >= 0 {
-				continue
+			if bytes.Compare(w.Key, lower) >= 0 && (upper == nil || bytes.Compare(w.Key, upper) < 0) {
+				own = append(own, w)
 			}
-			if _, later := seen[string(w.Key)]; later {
-				continue
-			}
-			seen[string(w.Key)] = struct{}{}
-			writes = append(writes, w)
 		}
 	}
-	slices.SortFunc(writes, func(a, b Write) int { return bytes.Compare(a.Key, b.Key) })
-	return writes
+	slices.SortStableFunc(own, func(a, b Write) int { return bytes.Compare(a.Key, b.Key) })
+	own = slices.CompactFunc(own, func(a, b Write) bool { return bytes.Equal(a.Key, b.Key) })
+	upTo := func(key []byte) (replaced bool, err error) { // visits the own writes up to a key, or all for nil
+		for ; err == nil && len(own) > 0 && (key == nil || bytes.Compare(own[0].Key, key) <= 0); own = own[1:] {
+			if replaced = bytes.Equal(own[0].Key, key); !own[0].Delete {
+				err = visit(own[0].Key, own[0].Value)
+			}
+		}
+		return replaced, err
+	}
+	err := base.Scan(lower, upper, func(key, value []byte) error {
+		if replaced, err := upTo(key); replaced || err != nil {
+			return err
+		}
+		return visit(key, value)
+	})
+	if err == nil {
+		_, err = upTo(nil)
+	}
+	return err
 }

@@ -1,7 +1,6 @@
 package store_test
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -111,11 +110,8 @@ func checkLayer(t *rapid.T, l *layer) {
 		}
 	}
 	writes := l.txn.Writes()
-	if len(writes) != len(l.wrote) || l.txn.Len() != len(l.wrote) {
-		t.Fatalf("%d writes, Len %d, want %d", len(writes), l.txn.Len(), len(l.wrote))
-	}
-	if !slices.IsSortedFunc(writes, func(a, b store.Write) int { return bytes.Compare(a.Key, b.Key) }) {
-		t.Fatalf("writes are not sorted: %v", writes)
+	if len(writes) != len(l.wrote) {
+		t.Fatalf("%d writes, want %d", len(writes), len(l.wrote))
 	}
 	for _, w := range writes {
 		if v, ok := l.state[string(w.Key)]; w.Delete == ok || string(w.Value) != v {
@@ -144,41 +140,13 @@ func TestTxnKeepsWhatItHandedOut(t *testing.T) {
 			t.Fatalf("a write changed to %q", writes[0].Value)
 		}
 		_ = append(writes[0].Value, "overrun"...)
-		if got, _ := txn.Get([]byte("a")); string(got) != "value 9999" || txn.Len() != 5001 {
-			t.Fatalf("a value is %q after another was appended to, of %d", got, txn.Len())
+		if got, _ := txn.Get([]byte("a")); string(got) != "value 9999" || len(txn.Writes()) != 5001 {
+			t.Fatalf("a value is %q after another was appended to, of %d", got, len(txn.Writes()))
 		}
 		txn.Reset()
-		if got, err := txn.Get([]byte("a")); !errors.Is(err, store.ErrNotFound) || txn.Len() != 0 || len(txn.Writes()) != 0 {
+		if got, err := txn.Get([]byte("a")); !errors.Is(err, store.ErrNotFound) || len(txn.Writes()) != 0 {
 			t.Fatalf("after Reset: %q, %v", got, err)
 		}
-	}
-}
-
-// TestTxnOrder compares the order of Writes with bytes.Compare. The keys have long common prefixes, or differ only in zeros at
-// the end. Some Txns were large before.
-func TestTxnOrder(t *testing.T) {
-	longest := 0
-	rapid.Check(t, func(t *rapid.T) {
-		txn := store.NewTxn(store.NewMemory())
-		for range rapid.IntRange(1, 4).Draw(t, "rounds") {
-			keys := map[string]bool{}
-			for range rapid.SampledFrom([]int{0, 1, 12, 13, 14, 300}).Draw(t, "keys") {
-				k := rapid.SampledFrom([]string{"", "S", "Ssession/", "Ssession/0123456789abcdef", "T\x00", "\xff"}).Draw(t, "start") +
-					rapid.StringMatching(`[\x00a]{0,20}`).Draw(t, "rest")
-				keys[k] = true
-				txn.Set([]byte(k), nil)
-			}
-			want := slices.Sorted(maps.Keys(keys))
-			got := txn.Writes()
-			longest = max(longest, len(got))
-			if !slices.EqualFunc(got, want, func(w store.Write, k string) bool { return string(w.Key) == k }) {
-				t.Fatalf("%d writes out of order, or not those of %q", len(got), want)
-			}
-			txn.Reset()
-		}
-	})
-	if longest < 100 {
-		t.Fatalf("the longest list had %d writes", longest)
 	}
 }
 
@@ -241,25 +209,6 @@ func TestTxnPassesOnErrors(t *testing.T) {
 	if _, err := txn.Get([]byte("a")); !errors.Is(err, store.ErrClosed) {
 		t.Fatalf("error is %v, want %v", err, store.ErrClosed)
 	}
-}
-
-// FuzzTxnOrder splits the input into keys and compares the order of Writes with bytes.Compare.
-func FuzzTxnOrder(f *testing.F) {
-	f.Add([]byte(""), byte(0))
-	f.Add([]byte("Ssession/a,Ssession/a\x00,Ssession/ab,S,T,Ssession/a\x00\x00\x00\x00\x00\x00\x00\x00"), byte(','))
-	f.Add(bytes.Repeat([]byte("12345678\x00"), 40), byte('8'))
-	f.Fuzz(func(t *testing.T, input []byte, between byte) {
-		txn := store.NewTxn(store.NewMemory())
-		keys := map[string]bool{}
-		for key := range bytes.SplitSeq(input, []byte{between}) {
-			keys[string(key)] = true
-			txn.Set(key, key)
-		}
-		want := slices.Sorted(maps.Keys(keys))
-		if got := txn.Writes(); !slices.EqualFunc(got, want, func(w store.Write, k string) bool { return string(w.Key) == k && string(w.Value) == k }) {
-			t.Fatalf("%d writes out of order, or not those of %q", len(got), want)
-		}
-	})
 }
 
 func TestTxnMergeWithoutParent(t *testing.T) {

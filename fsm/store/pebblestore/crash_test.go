@@ -89,22 +89,18 @@ func survived(r store.Reader) (last uint64, err error) {
 	if err := survivedInSeries(r, last); err != nil {
 		return 0, err
 	}
-	it, err := r.Iter([]byte("batch "), []byte("batch!"))
-	if err != nil {
-		return 0, err
-	}
-	defer func() { err = errors.Join(err, it.Close()) }()
 	i := 0
-	for ok := it.First(); ok; ok = it.Next() {
-		if last == 0 || i >= width(last) || string(it.Key()) != string(ownKey(last, i)) || string(it.Value()) != string(value(last, i)) {
-			return 0, fmt.Errorf("after batch %d there is key %q with %d bytes", last, it.Key(), len(it.Value()))
+	err = r.Scan([]byte("batch "), []byte("batch!"), func(k, v []byte) error {
+		if last == 0 || i >= width(last) || string(k) != string(ownKey(last, i)) || string(v) != string(value(last, i)) {
+			return fmt.Errorf("after batch %d there is key %q with %d bytes", last, k, len(v))
 		}
 		i++
-	}
-	if want := width(last); last > 0 && i != want {
+		return nil
+	})
+	if want := width(last); err == nil && last > 0 && i != want {
 		return 0, fmt.Errorf("after batch %d there are %d keys, want %d", last, i, want)
 	}
-	return last, it.Err()
+	return last, err
 }
 
 // survivedInSeries checks that both series contain exactly what the batches up to last appended.
@@ -118,22 +114,18 @@ func survivedInSeries(r store.Reader, last uint64) (err error) {
 	for n := uint64(1); n <= last; n++ {
 		want = append(want, number(n))
 	}
-	it, err := r.Iter([]byte{storetest.Series()[0].Prefix}, []byte{storetest.Series()[1].Prefix + 1})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, it.Close()) }()
 	found := 0
-	for ok := it.First(); ok; ok = it.Next() {
-		if found == len(want) || !bytes.Equal(it.Value(), want[found]) {
-			return fmt.Errorf("after batch %d the series have %d bytes under key %x", last, len(it.Value()), it.Key())
+	err = r.Scan([]byte{storetest.Series()[0].Prefix}, []byte{storetest.Series()[1].Prefix + 1}, func(k, v []byte) error {
+		if found == len(want) || !bytes.Equal(v, want[found]) {
+			return fmt.Errorf("after batch %d the series have %d bytes under key %x", last, len(v), k)
 		}
 		found++
-	}
-	if it.Err() == nil && found != len(want) {
+		return nil
+	})
+	if err == nil && found != len(want) {
 		return fmt.Errorf("after batch %d the series have %d records, want %d", last, found, len(want))
 	}
-	return it.Err()
+	return err
 }
 
 // afterCrash opens the store after a crash and returns its last batch.

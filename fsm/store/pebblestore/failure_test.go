@@ -86,7 +86,7 @@ func testFailure(t *testing.T, breaks func(errorfs.Op) bool) {
 	for _, call := range []func() error{
 		w.commit, w.sync,
 		func() error { _, err := st.Get([]byte("last")); return err },
-		func() error { _, err := st.Iter(nil, nil); return err },
+		func() error { return st.Scan(nil, nil, nil) },
 		func() error { _, err := st.Snapshot(); return err },
 		func() error { return st.Checkpoint("/home/checkpoint") },
 		st.Err,

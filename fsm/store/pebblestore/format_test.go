@@ -60,7 +60,7 @@ func FuzzSeries(f *testing.F) {
 		read := newAllSeries(fs, "", h, []store.Series{{Prefix: 'a'}}, 10)
 		err := read.start([]uint64{count})
 		for n := uint64(0); n < count && err == nil; n++ {
-			_, err = read.each[0].read(read.each[0].ahead(), nil, n)
+			_, err = read.each[0].read(source{&ahead{file: &read.each[0].values}, &ahead{file: read.each[0].index}}, nil, n)
 		}
 		if err != nil && !errors.Is(err, ErrDamaged) {
 			t.Fatal(err)

@@ -2,9 +2,7 @@ package pebblestore
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -46,7 +44,7 @@ func (f *freezingFS) file(doing, path string, file vfs.File, err error) (vfs.Fil
 		return nil, err
 	}
 	if err != nil {
-		return &lostFile{name: f.PathBase(path)}, nil //nolint:nilerr // the disk is frozen, so report success
+		return lostFile()
 	}
 	return &freezingFile{File: file, fs: f, path: path}, nil
 }
@@ -58,7 +56,7 @@ func (f *freezingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 		}
 	}
 	if f.frozen() {
-		return &lostFile{name: f.PathBase(name)}, nil
+		return lostFile()
 	}
 	file, err := f.FS.Create(name, category)
 	return f.file("creating", name, file, err)
@@ -66,7 +64,7 @@ func (f *freezingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 
 func (f *freezingFS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if f.frozen() {
-		return &lostFile{name: f.PathBase(newname)}, nil
+		return lostFile()
 	}
 	file, err := f.FS.ReuseForWrite(oldname, newname, category)
 	return f.file("reusing", newname, file, err)
@@ -74,7 +72,7 @@ func (f *freezingFS) ReuseForWrite(oldname, newname string, category vfs.DiskWri
 
 func (f *freezingFS) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
 	if f.frozen() {
-		return &lostFile{name: f.PathBase(name)}, nil
+		return lostFile()
 	}
 	file, err := f.FS.OpenReadWrite(name, category, opts...)
 	return f.file("opening", name, file, err)
@@ -181,42 +179,5 @@ func (f *freezingFile) Preallocate(offset, length int64) error {
 
 func (f *freezingFile) Close() error { return f.fs.settle("closing", f.path, f.File.Close()) }
 
-// lostFile replaces a file that Pebble makes after the disk was frozen. Writes to it are lost.
-type lostFile struct {
-	name string
-	size int64
-}
-
-func (f *lostFile) Write(p []byte) (int, error) { f.size += int64(len(p)); return len(p), nil }
-
-func (f *lostFile) WriteAt(p []byte, off int64) (int, error) {
-	f.size = max(f.size, off+int64(len(p)))
-	return len(p), nil
-}
-
-func (f *lostFile) Read([]byte) (int, error)          { return 0, f.lost("read") }
-func (f *lostFile) ReadAt([]byte, int64) (int, error) { return 0, f.lost("read") }
-func (f *lostFile) lost(op string) error {
-	return &os.PathError{Op: op, Path: f.name, Err: os.ErrNotExist}
-}
-func (f *lostFile) Preallocate(int64, int64) error      { return nil }
-func (f *lostFile) Prefetch(int64, int64) error         { return nil }
-func (f *lostFile) Sync() error                         { return nil }
-func (f *lostFile) SyncData() error                     { return nil }
-func (f *lostFile) SyncTo(int64) (full bool, err error) { return false, nil }
-func (f *lostFile) Close() error                        { return nil }
-func (f *lostFile) Fd() uintptr                         { return vfs.InvalidFd }
-func (f *lostFile) Stat() (vfs.FileInfo, error)         { return lostFileInfo{f.name, f.size}, nil }
-
-type lostFileInfo struct {
-	name string
-	size int64
-}
-
-func (i lostFileInfo) Name() string           { return i.name }
-func (i lostFileInfo) Size() int64            { return i.size }
-func (i lostFileInfo) Mode() fs.FileMode      { return 0o600 }
-func (i lostFileInfo) ModTime() time.Time     { return time.Time{} }
-func (i lostFileInfo) IsDir() bool            { return false }
-func (i lostFileInfo) Sys() any               { return nil }
-func (i lostFileInfo) DeviceID() vfs.DeviceID { return vfs.DeviceID{} }
+// lostFile replaces a file that Pebble makes after the disk was frozen. What Pebble writes to it is lost.
+func lostFile() (vfs.File, error) { return vfs.NewMem().Create("lost", vfs.WriteCategoryUnspecified) }

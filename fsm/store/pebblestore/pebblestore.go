@@ -17,6 +17,8 @@
 package pebblestore
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -102,21 +104,11 @@ type testOptions struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.CacheBytes == 0 {
-		o.CacheBytes = cacheBytesDefault
-	}
-	if o.MemTableBytes == 0 {
-		o.MemTableBytes = memTableBytesDefault
-	}
-	if o.test.segmentBytes == 0 {
-		o.test.segmentBytes = segmentBytesDefault
-	}
-	if o.FS == nil {
-		o.FS = vfs.Default
-	}
-	if o.Logger == nil {
-		o.Logger = slog.Default()
-	}
+	o.CacheBytes = cmp.Or(o.CacheBytes, cacheBytesDefault)
+	o.MemTableBytes = cmp.Or(o.MemTableBytes, memTableBytesDefault)
+	o.test.segmentBytes = cmp.Or(o.test.segmentBytes, segmentBytesDefault)
+	o.FS = cmp.Or(o.FS, vfs.Default)
+	o.Logger = cmp.Or(o.Logger, slog.Default())
 	if o.OnFatal == nil {
 		o.OnFatal = func(error) {}
 	}
@@ -179,7 +171,7 @@ type Store struct {
 	// Calls that use db hold mu for reading. Close holds it for writing.
 	mu     sync.RWMutex
 	closed bool         // guarded by mu
-	open   atomic.Int64 // number of snapshots and iterators; increased only while mu is held
+	open   atomic.Int64 // number of snapshots and scans; increased from 0 only while mu is held
 }
 
 var _ store.Store = (*Store)(nil)
@@ -343,19 +335,21 @@ func (s *Store) Commit(writes []store.Write) (err error) {
 // records of each series.
 func (s *Store) apply(writes []store.Write, counts []uint64, grew bool) (err error) {
 	bytesInAll := 0
+	var own []int // positions in writes
 	for i := range writes {
 		if w := &writes[i]; store.FindSeries(s.series.list, w.Key) < 0 {
 			bytesInAll += len(w.Key) + len(w.Value) + recordOverheadBytes
+			own = append(own, i)
 		}
 	}
+	// A memtable inserts sorted keys faster. Of two writes of a key, the later one stays behind.
+	slices.SortFunc(own, func(i, j int) int { return cmp.Or(bytes.Compare(writes[i].Key, writes[j].Key), i-j) })
 	batch := s.db.NewBatchWithSize(bytesInAll + 8*len(counts) + 1 + recordOverheadBytes)
 	defer func() { err = errors.Join(err, batch.Close()) }()
-	for i := range writes {
-		switch w := &writes[i]; {
-		case store.FindSeries(s.series.list, w.Key) >= 0:
-		case w.Delete:
+	for _, i := range own {
+		if w := &writes[i]; w.Delete {
 			err = batch.Delete(w.Key, nil)
-		default:
+		} else {
 			err = batch.Set(w.Key, w.Value, nil)
 		}
 		if err != nil {
@@ -431,15 +425,13 @@ func (s *Store) Sync() error {
 	return s.flush()
 }
 
-// Iter implements store.Store.
-func (s *Store) Iter(lower, upper []byte) (store.Iterator, error) {
-	if err := s.enter(); err != nil {
-		return nil, err
+// Scan implements store.Store.
+func (s *Store) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
+	snap, err := s.Snapshot()
+	if err != nil {
+		return err
 	}
-	defer s.leave()
-	snap := s.db.NewSnapshot() // all parts of the range must have the same state
-	iter, err := s.newIterator(snap, lower, upper)
-	return iter, errors.Join(err, snap.Close())
+	return errors.Join(snap.Scan(lower, upper, visit), snap.Close())
 }
 
 // Snapshot implements store.Store.
@@ -517,65 +509,6 @@ func (s *Store) Close() error {
 	}
 	if err := errors.Join(s.db.Close(), s.series.close(), s.lock.Close(), s.health.err()); err != nil {
 		return fmt.Errorf("closing the store: %w", err)
-	}
-	return nil
-}
-
-type snapshot struct {
-	store  *Store
-	mu     sync.RWMutex
-	snap   *pebble.Snapshot         // guarded by mu; nil once closed
-	counts func() ([]uint64, error) // number of records of each series; read at the first call
-}
-
-// enter begins a call that uses snap. The store cannot be closed meanwhile, because it counts the snapshot as open.
-func (s *snapshot) enter() error {
-	s.mu.RLock()
-	err := s.store.health.err()
-	if s.snap == nil {
-		err = store.ErrClosed
-	}
-	if err != nil {
-		s.mu.RUnlock()
-	}
-	return err
-}
-
-func (s *snapshot) Get(key []byte) ([]byte, error) {
-	if err := s.enter(); err != nil {
-		return nil, err
-	}
-	defer s.mu.RUnlock()
-	at := store.FindSeries(s.store.series.list, key)
-	if at < 0 {
-		return get(s.snap, key)
-	}
-	counts, err := s.counts()
-	if err != nil {
-		return nil, err
-	}
-	return s.store.series.get(at, key, counts)
-}
-
-func (s *snapshot) Iter(lower, upper []byte) (store.Iterator, error) {
-	if err := s.enter(); err != nil {
-		return nil, err
-	}
-	defer s.mu.RUnlock()
-	return s.store.newIterator(s.snap, lower, upper)
-}
-
-func (s *snapshot) Close() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.snap == nil {
-		return store.ErrClosed
-	}
-	err := s.snap.Close()
-	s.snap = nil
-	s.store.open.Add(-1)
-	if err != nil {
-		return fmt.Errorf("closing a snapshot: %w", err)
 	}
 	return nil
 }

@@ -319,16 +319,12 @@ func BenchmarkIterateRows(b *testing.B) {
 	if err := st.Commit(batch); err != nil {
 		b.Fatal(err)
 	}
-	it, err := st.Iter([]byte{'r'}, []byte{'s'})
-	if err != nil {
-		b.Fatal(err)
-	}
 	for b.Loop() {
-		if !it.Next() && !it.First() {
-			b.Fatal(it.Err())
+		if err := st.Scan([]byte{'r'}, []byte{'s'}, func(_, _ []byte) error { return nil }); err != nil {
+			b.Fatal(err)
 		}
 	}
-	if err := errors.Join(it.Close(), st.Close()); err != nil {
+	if err := st.Close(); err != nil {
 		b.Fatal(err)
 	}
 }

@@ -21,7 +21,7 @@ const (
 	segmentBytesDefault = 64 << 20
 	// segmentsOpenMax is the most segments of one file that are open for reading.
 	segmentsOpenMax = 256
-	// aheadBytesMin and aheadBytesMax limit the read-ahead of an iterator.
+	// aheadBytesMin and aheadBytesMax limit the read-ahead of a scan.
 	aheadBytesMin, aheadBytesMax = 4 << 10, 64 << 10
 	checksumBytes                = 4
 )

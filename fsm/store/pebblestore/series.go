@@ -40,6 +40,7 @@ type allSeries struct {
 	health       *health
 	list         []store.Series
 	each         []*series
+	sorted       []int // positions in list, by prefix
 	segmentBytes int64
 
 	syncing sync.Mutex
@@ -56,8 +57,9 @@ func newAllSeries(fs vfs.FS, dir string, h *health, list []store.Series, segment
 			index := file("index")
 			s.index = &index
 		}
-		a.each = append(a.each, s)
+		a.each, a.sorted = append(a.each, s), append(a.sorted, len(a.each))
 	}
+	slices.SortFunc(a.sorted, func(i, j int) int { return int(list[i].Prefix) - int(list[j].Prefix) })
 	return a
 }
 
@@ -72,7 +74,6 @@ func (s *series) files() []*segments {
 type source struct{ values, index reader }
 
 func (s *series) direct() source { return source{&s.values, s.index} }
-func (s *series) ahead() source  { return source{&ahead{file: &s.values}, &ahead{file: s.index}} }
 
 // locate returns the offset and the length of record n in the file of values.
 func (s *series) locate(from source, n uint64) (offset, length int64, err error) {
@@ -263,7 +264,7 @@ func (a *allSeries) decodeCounts(b []byte) ([]uint64, error) {
 	return counts, nil
 }
 
-// validateSeries checks Options.Series. Prefix 255 is not allowed, because iterators need an upper bound of one byte.
+// validateSeries checks Options.Series. Prefix 255 is not allowed, because a scan of a series needs an upper bound of one byte.
 func validateSeries(list []store.Series) error {
 	for i, s := range list {
 		switch {

@@ -38,7 +38,7 @@ func runModel(t *testing.T, b Backend) {
 			"commit":     m.commit,
 			"refuse":     m.refuse,
 			"get":        m.get,
-			"iterate":    m.iterate,
+			"scan":       m.scan,
 			"snapshot":   m.snapshot,
 			"read old":   m.readOld,
 			"release":    m.release,
@@ -128,8 +128,8 @@ func (m *model) get(t *rapid.T) {
 	}
 }
 
-// iterate makes the same moves with an iterator and in a sorted slice.
-func (m *model) iterate(t *rapid.T) {
+// scan compares a range with the sorted keys.
+func (m *model) scan(t *rapid.T) {
 	var bounds [2][]byte
 	for i := range bounds {
 		if rapid.Bool().Draw(t, "bound") {
@@ -142,46 +142,15 @@ func (m *model) iterate(t *rapid.T) {
 			keys = append(keys, key)
 		}
 	}
-	it := must(m.store.Iter(bounds[0], bounds[1]))(t)
-	at := -1 // not on a key
-	for range rapid.IntRange(1, 20).Draw(t, "moves") {
-		var moved bool
-		move := rapid.SampledFrom([]string{"First", "Last", "SeekGE", "Next", "Next", "Next", "Prev", "Prev", "Prev"}).Draw(t, "move")
-		switch move {
-		case "First":
-			moved, at = it.First(), 0
-		case "Last":
-			moved, at = it.Last(), len(keys)-1
-		case "SeekGE":
-			key := drawAnyKey(t, "seek")
-			moved = it.SeekGE([]byte(key))
-			at, _ = slices.BinarySearch(keys, key)
-		case "Next":
-			moved = it.Next()
-			if at >= 0 {
-				at++
-			}
-		case "Prev":
-			moved = it.Prev()
-			if at >= 0 {
-				at--
-			}
-		}
-		if at >= len(keys) {
-			at = -1
-		}
-		if moved != (at >= 0) {
-			t.Fatalf("%s reports %v, want %v", move, moved, at >= 0)
-		}
-		if moved && (string(it.Key()) != keys[at] || string(it.Value()) != m.state[keys[at]]) {
-			t.Fatalf("%s ends on %q, want %q", move, it.Key(), keys[at])
-		}
-		if !moved && it.Key() != nil {
-			t.Fatalf("%s ends nowhere, but Key is %q", move, it.Key())
+	var got []string
+	for _, r := range Records(t, m.store, bounds[0], bounds[1]) {
+		if got = append(got, string(r.Key)); string(r.Value) != m.state[string(r.Key)] {
+			t.Fatalf("Scan has %d bytes under %q, want %d", len(r.Value), r.Key, len(m.state[string(r.Key)]))
 		}
 	}
-	noError(t, it.Err())
-	noError(t, it.Close())
+	if !slices.Equal(got, keys) {
+		t.Fatalf("Scan(%q, %q) visits %q, want %q", bounds[0], bounds[1], got, keys)
+	}
 }
 
 func (m *model) snapshot(t *rapid.T) {

@@ -44,8 +44,8 @@ func Run(t *testing.T, b Backend) {
 		{"commit is whole", testCommitIsWhole},
 		{"series only grow", testSeriesOnlyGrow},
 		{"limits", testLimits},
-		{"iterator bounds", testIteratorBounds},
-		{"iterator off its range", testIteratorOff},
+		{"scan bounds", testScanBounds},
+		{"scan ends", testScanEnds},
 		{"snapshot", testSnapshot},
 		{"checkpoint", testCheckpoint},
 		{"concurrent readers", testConcurrentReaders},
@@ -90,21 +90,26 @@ func isError(t fataler, err, want error) {
 func set(key, value string) store.Write { return store.Write{Key: []byte(key), Value: []byte(value)} }
 func del(key string) store.Write        { return store.Write{Key: []byte(key), Delete: true} }
 
+// Records returns copies of the records lower ≤ key < upper.
+func Records(t fataler, r store.Reader, lower, upper []byte) (all []store.Write) {
+	t.Helper()
+	noError(t, r.Scan(lower, upper, func(key, value []byte) error {
+		if n := len(all); n > 0 && bytes.Compare(all[n-1].Key, key) >= 0 {
+			return fmt.Errorf("the scan went from %q to %q", all[n-1].Key, key)
+		}
+		all = append(all, set(string(key), string(value)))
+		return nil
+	}))
+	return all
+}
+
 // wantAll compares all records of a reader with the expected ones.
 func wantAll(t fataler, r store.Reader, want map[string]string) {
 	t.Helper()
-	it := must(r.Iter(nil, nil))(t)
 	got := map[string]string{}
-	var last []byte
-	for ok := it.First(); ok; ok = it.Next() {
-		if last != nil && bytes.Compare(last, it.Key()) >= 0 {
-			t.Fatalf("iterator went from %q to %q", last, it.Key())
-		}
-		last = bytes.Clone(it.Key())
-		got[string(it.Key())] = string(it.Value())
+	for _, w := range Records(t, r, nil, nil) {
+		got[string(w.Key)] = string(w.Value)
 	}
-	noError(t, it.Err())
-	noError(t, it.Close())
 	if !maps.Equal(got, want) {
 		t.Fatalf("holds %d keys %v, want %d keys %v", len(got), summary(got), len(want), summary(want))
 	}
@@ -199,7 +204,7 @@ func testLimits(t *testing.T, _ Backend, st store.Store) {
 	wantAll(t, st, map[string]string{})
 }
 
-func testIteratorBounds(t *testing.T, _ Backend, st store.Store) {
+func testScanBounds(t *testing.T, _ Backend, st store.Store) {
 	noError(t, st.Commit([]store.Write{set("\x00", "0"), set("b", "1"), set("b\x00", "2"), set("d", "3"), set("\xff\xff", "4")}))
 	for _, test := range []struct {
 		lower, upper []byte
@@ -217,85 +222,57 @@ func testIteratorBounds(t *testing.T, _ Backend, st store.Store) {
 		{[]byte("e"), []byte("f"), ""},
 		{[]byte("\xff\xff\x00"), nil, ""},
 	} {
-		it := must(st.Iter(test.lower, test.upper))(t)
-		forward, backward := "", ""
-		for ok := it.First(); ok; ok = it.Next() {
-			forward += string(it.Value())
+		got := ""
+		for _, r := range Records(t, st, test.lower, test.upper) {
+			got += string(r.Value)
 		}
-		for ok := it.Last(); ok; ok = it.Prev() {
-			backward = string(it.Value()) + backward
-		}
-		seek := ""
-		for ok := it.SeekGE(nil); ok; ok = it.SeekGE(append(bytes.Clone(it.Key()), 0)) {
-			seek += string(it.Value())
-		}
-		noError(t, it.Err())
-		noError(t, it.Close())
-		if forward != test.want || backward != test.want || seek != test.want {
-			t.Fatalf("[%q, %q): forward %q, backward %q, seeking %q, want %q", test.lower, test.upper, forward, backward, seek, test.want)
+		if got != test.want {
+			t.Fatalf("[%q, %q) has %q, want %q", test.lower, test.upper, got, test.want)
 		}
 	}
 }
 
-func testIteratorOff(t *testing.T, _ Backend, st store.Store) {
-	noError(t, st.Commit([]store.Write{set("a", "1"), set("b", "2"), set("c", "3")}))
-	lower := []byte("a")
-	it := must(st.Iter(lower, []byte("c")))(t)
-	lower[0] = 'z' // the bounds are ours again
-	off := func(what string, moved bool) {
-		t.Helper()
-		if moved || it.Key() != nil || it.Value() != nil || it.Next() || it.Prev() {
-			t.Fatalf("%s: the iterator stands on %q", what, it.Key())
+func testScanEnds(t *testing.T, _ Backend, st store.Store) {
+	noError(t, st.Commit([]store.Write{set("A", ""), set(string(Series()[0].AppendKey(nil, 0)), ""), set("a", "")}))
+	for end, want := range map[error]error{store.ErrEnough: nil, store.ErrTooLarge: store.ErrTooLarge} { //detlint:allow any order
+		for last := range 3 {
+			visited := 0
+			isError(t, st.Scan(nil, nil, func(_, _ []byte) error {
+				if visited++; visited > last {
+					return end
+				}
+				return nil
+			}), want)
+			if visited != last+1 {
+				t.Fatalf("the scan visited %d records, although number %d returned %q", visited, last+1, end)
+			}
 		}
 	}
-	off("before the first move", false)
-	it.Last()
-	off("past the end", it.Next())
-	it.First()
-	off("before the start", it.Prev())
-	off("sought beyond", it.SeekGE([]byte("c")))
-	if !it.SeekGE([]byte("aa")) || string(it.Key()) != "b" || !it.Prev() || string(it.Key()) != "a" {
-		t.Fatalf("seeking and stepping back ends on %q, want a", it.Key())
-	}
-	noError(t, it.Err())
-	noError(t, it.Close())
-	off("closed", it.First() || it.Last() || it.SeekGE(nil))
-	isError(t, it.Err(), store.ErrClosed)
-	isError(t, it.Close(), store.ErrClosed)
 }
 
 func testSnapshot(t *testing.T, _ Backend, st store.Store) {
 	noError(t, st.Commit([]store.Write{set("a", "1"), set("b", "1")}))
 	snap := must(st.Snapshot())(t)
-	it := must(st.Iter(nil, nil))(t)
-	noError(t, st.Commit([]store.Write{set("a", "2"), del("b"), set("c", "2")}))
+	seen := ""
+	noError(t, st.Scan(nil, nil, func(key, value []byte) error {
+		seen += string(key) + string(value)
+		isError(t, st.Close(), store.ErrInUse)
+		return st.Commit([]store.Write{set("a", "2"), del("b"), set("c", "2")})
+	}))
+	if seen != "a1b1" {
+		t.Fatalf("a scan sees %q, want a1b1 as at its start", seen)
+	}
 	noError(t, st.Sync())
 	old, now := map[string]string{"a": "1", "b": "1"}, map[string]string{"a": "2", "c": "2"}
 	wantAll(t, snap, old)
 	wantAll(t, st, now)
 	_, err := snap.Get([]byte("c"))
 	isError(t, err, store.ErrNotFound)
-	seen := map[string]string{}
-	for ok := it.First(); ok; ok = it.Next() {
-		seen[string(it.Key())] = string(it.Value())
-	}
-	if !maps.Equal(seen, old) {
-		t.Fatalf("an iterator sees %v, which was %v when it was made", seen, old)
-	}
 	isError(t, st.Close(), store.ErrInUse)
-	noError(t, it.Close())
-	isError(t, st.Close(), store.ErrInUse)
-
-	late := must(snap.Iter(nil, nil))(t)
 	noError(t, snap.Close())
-	if !late.First() || string(late.Value()) != "1" {
-		t.Fatalf("an iterator does not outlive the snapshot it was made from")
-	}
-	noError(t, late.Close())
 	_, err = snap.Get([]byte("a"))
 	isError(t, err, store.ErrClosed)
-	_, err = snap.Iter(nil, nil)
-	isError(t, err, store.ErrClosed)
+	isError(t, snap.Scan(nil, nil, nil), store.ErrClosed)
 	isError(t, snap.Close(), store.ErrClosed)
 	wantAll(t, st, now)
 }
@@ -391,7 +368,7 @@ func testClosed(t *testing.T, b Backend) {
 		do   func() error
 	}{
 		{"Get", func() error { _, err := st.Get([]byte("a")); return err }},
-		{"Iter", func() error { _, err := st.Iter(nil, nil); return err }},
+		{"Scan", func() error { return st.Scan(nil, nil, nil) }},
 		{"Commit", func() error { return st.Commit([]store.Write{set("a", "1")}) }},
 		{"empty Commit", func() error { return st.Commit(nil) }},
 		{"Sync", st.Sync},

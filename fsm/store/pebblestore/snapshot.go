@@ -1,0 +1,127 @@
+package pebblestore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/bizra/bizra/fsm/store"
+)
+
+type snapshot struct {
+	store  *Store
+	mu     sync.RWMutex
+	snap   *pebble.Snapshot         // guarded by mu; nil once closed
+	counts func() ([]uint64, error) // number of records of each series; read at the first call
+}
+
+// enter begins a call that uses snap. The store cannot be closed meanwhile, because it counts the snapshot as open.
+func (s *snapshot) enter() error {
+	s.mu.RLock()
+	err := s.store.health.err()
+	if s.snap == nil {
+		err = store.ErrClosed
+	}
+	if err != nil {
+		s.mu.RUnlock()
+	}
+	return err
+}
+
+func (s *snapshot) Get(key []byte) ([]byte, error) {
+	if err := s.enter(); err != nil {
+		return nil, err
+	}
+	defer s.mu.RUnlock()
+	at := store.FindSeries(s.store.series.list, key)
+	if at < 0 {
+		return get(s.snap, key)
+	}
+	counts, err := s.counts()
+	if err != nil {
+		return nil, err
+	}
+	return s.store.series.get(at, key, counts)
+}
+
+func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error) error {
+	if err := s.enter(); err != nil {
+		return err
+	}
+	counts, err := s.counts()
+	if err != nil || upper != nil && bytes.Compare(lower, upper) >= 0 {
+		s.mu.RUnlock()
+		return err
+	}
+	it, err := s.snap.NewIter(&pebble.IterOptions{LowerBound: append([]byte(nil), lower...), UpperBound: upper}) // an empty bound must be nil
+	s.store.open.Add(1)                                                                                          // instead of the lock, which visit may need
+	defer s.store.open.Add(-1)
+	s.mu.RUnlock()
+	if err != nil {
+		return fmt.Errorf("scanning: %w", err)
+	}
+	if err = s.store.series.merge(it, counts, lower, upper, visit); errors.Is(err, store.ErrEnough) {
+		err = nil
+	}
+	return errors.Join(err, it.Close())
+}
+
+// merge visits the records of Pebble and those of the series, in the order of their keys.
+func (a *allSeries) merge(it *pebble.Iterator, counts []uint64, lower, upper []byte, visit func(key, value []byte) error) error {
+	it.First()
+	inPebble := func(before int) error { // visits the records whose first byte is less
+		for ; it.Valid() && int(it.Key()[0]) < before; it.Next() {
+			if store.FindSeries(a.list, it.Key()) >= 0 {
+				continue // see countsKey
+			}
+			if err := visit(it.Key(), it.Value()); err != nil {
+				return err
+			}
+		}
+		return it.Error()
+	}
+	for _, at := range a.sorted {
+		s, end := a.each[at], counts[at]
+		if upper != nil {
+			end = min(end, s.Seek(upper))
+		}
+		if err := inPebble(int(s.Prefix)); err != nil {
+			return err
+		}
+		if err := s.scan(s.Seek(lower), end, visit); err != nil {
+			return err
+		}
+	}
+	return inPebble(1 << 8)
+}
+
+// scan visits the records from ≤ n < to.
+func (s *series) scan(from, to uint64, visit func(key, value []byte) error) (err error) {
+	var key, value []byte
+	files := source{&ahead{file: &s.values}, &ahead{file: s.index}}
+	for n := from; n < to && err == nil; n++ {
+		if value, err = s.read(files, value[:0], n); err == nil {
+			key = s.AppendKey(key[:0], n)
+			err = visit(key, value)
+		}
+	}
+	return err
+}
+
+func (s *snapshot) Close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.snap == nil {
+		return store.ErrClosed
+	}
+	err := s.snap.Close()
+	s.snap = nil
+	s.store.open.Add(-1)
+	if err != nil {
+		return fmt.Errorf("closing a snapshot: %w", err)
+	}
+	return nil
+}
