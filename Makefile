@@ -222,6 +222,10 @@ image: ## Build the container image localhost/bizra (needs buildah or docker)
 chart: ## Render the Helm chart, decode the result into the types of Kubernetes, and load compose.yaml
 	$(GO) test -C deploy/helm/check ./...
 
+.PHONY: cluster
+cluster: build ## Give the chart to a real API server, and run the commands of docs/kubernetes.md (needs etcd, kube-apiserver, kube-controller-manager, kubectl, helm)
+	PATH="$(CURDIR)/bin:$$PATH" $(GO) test -C deploy/helm/check -count=1 -v -tags cluster -run '^TestCluster$$' .
+
 .PHONY: release-check
 release-check: ## Build everything that a release publishes, into dist/: archives, packages, lists of modules (SKIP=docker,sbom leaves parts out)
 	$(GORELEASER) check

@@ -25,11 +25,14 @@ tlsSecret: ""
 # restart the pods.
 accessSecret: ""
 
+# Allows a region without TLS, tokens and logins. Every pod that the network policy admits can then read its state.
+insecureHTTP: false
+
 # More options of `bizra node`, such as {reader: [PUBLIC-KEY], min-free: 1024}. `bizra config example` lists them.
 settings: {}
 
 storage:
-  size: 50Gi # a million proofs need about 2.4 GB
+  size: 50Gi # a million proofs need about 2.4 GB; docs/kubernetes.md says how to change it later
   className: ""
 
 resources:

@@ -23,8 +23,26 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 )
 
-// render returns the objects that the chart creates, by kind and name.
-func render(t *testing.T, values string) map[string]runtime.Object {
+// everything has a value for each setting of the chart.
+const everything = `
+nodes: [us-1]
+founding: false
+tlsSecret: tls
+image: {tag: 1.2.3}
+imagePullSecrets: [{name: registry}]
+settings: {min-free: 100, reader: [a, b]}
+storage: {size: 1Ti, className: fast}
+nodeSelector: {disk: fast}
+tolerations: [{key: x, operator: Exists}]
+networkPolicy: {clients: [{namespaceSelector: {matchLabels: {a: b}}}]}
+serviceMonitor: {enabled: true, labels: {release: prometheus}, tokenSecret: {name: scraper, key: token}}
+prometheusRule: {enabled: true, labels: {release: prometheus}}
+accessSecret: access
+members: {nodes: [us-2, us-3], min: 2, cpu: 50}
+`
+
+// renderFiles returns the chart's templates, filled with values.
+func renderFiles(t *testing.T, values string) (map[string]string, error) {
 	t.Helper()
 	chart, err := loader.Load("../bizra")
 	if err != nil {
@@ -38,7 +56,13 @@ func render(t *testing.T, values string) map[string]runtime.Object {
 	if err != nil {
 		t.Fatal(err)
 	}
-	files, err := engine.Engine{Strict: true}.Render(chart, all)
+	return engine.Engine{Strict: true}.Render(chart, all)
+}
+
+// render returns the objects that the chart creates, by kind and name.
+func render(t *testing.T, values string) map[string]runtime.Object {
+	t.Helper()
+	files, err := renderFiles(t, "insecureHTTP: true\n"+values)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,28 +105,22 @@ func TestChart(t *testing.T) {
 		want   []string
 	}{
 		"defaults": {"", []string{"StatefulSet acme", "Service acme-nodes", "Service acme", "PodDisruptionBudget acme", "NetworkPolicy acme", "ConfigMap acme"}},
-		"everything": {`
-nodes: [us-1]
-founding: false
-tlsSecret: tls
-image: {tag: 1.2.3}
-imagePullSecrets: [{name: registry}]
-settings: {min-free: 100, reader: [a, b]}
-storage: {size: 1Ti, className: fast}
-nodeSelector: {disk: fast}
-tolerations: [{key: x, operator: Exists}]
-networkPolicy: {clients: [{namespaceSelector: {matchLabels: {a: b}}}]}
-serviceMonitor: {enabled: true, labels: {release: prometheus}, tokenSecret: {name: scraper, key: token}}
-prometheusRule: {enabled: true, labels: {release: prometheus}}
-accessSecret: access
-members: {nodes: [us-2, us-3], min: 2, cpu: 50}
-`, []string{"StatefulSet acme", "ServiceMonitor acme", "PrometheusRule acme", "StatefulSet acme-members", "HorizontalPodAutoscaler acme-members"}},
+		"everything": {everything, []string{"StatefulSet acme", "ServiceMonitor acme", "PrometheusRule acme", "StatefulSet acme-members", "HorizontalPodAutoscaler acme-members"}},
 	} {
 		objects := render(t, c.values)
 		for _, key := range c.want {
 			if _, ok := objects[key]; !ok {
 				t.Errorf("%s: there is no %s", name, key)
 			}
+		}
+	}
+}
+
+// TestOpenInterfaceNeedsConsent checks that the chart does not serve other pods without protection by default.
+func TestOpenInterfaceNeedsConsent(t *testing.T) {
+	for values, allowed := range map[string]bool{"": false, "tlsSecret: tls": true, "accessSecret: access": true, "settings: {oidc-issuer: x}": true, "insecureHTTP: true": true} {
+		if _, err := renderFiles(t, values); (err == nil) != allowed {
+			t.Errorf("with the values %q, rendering ends with %v; want success: %v", values, err, allowed)
 		}
 	}
 }

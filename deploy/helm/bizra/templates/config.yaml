@@ -1,3 +1,6 @@
+{{- if not (or .Values.tlsSecret .Values.accessSecret (index .Values.settings "oidc-issuer") .Values.insecureHTTP) }}
+{{- fail "other pods could use the HTTP interface without TLS and without a token: set accessSecret or tlsSecret (see docs/kubernetes.md), or insecureHTTP=true" }}
+{{- end }}
 {{- $settings := dict "http" "0.0.0.0:8420" }}
 {{- if .Values.tlsSecret }}
 {{- $_ := set $settings "tls-cert" "/etc/bizra/tls/tls.crt" }}

@@ -1,0 +1,280 @@
+//go:build cluster
+
+package check
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+const (
+	patience = 2 * time.Minute
+	// The module has the definitions of ServiceMonitor and PrometheusRule.
+	prometheusOperator = "github.com/prometheus-operator/prometheus-operator@v0.85.0"
+)
+
+// cluster is the control plane of Kubernetes on this machine. It has no kubelet, so pods are created but do not run.
+type cluster struct {
+	dir string // where commands run; it has a link to deploy/
+	env []string
+}
+
+// startCluster starts etcd, the API server and the controllers. Every namespace has the Pod Security level "restricted".
+func startCluster(t *testing.T) *cluster {
+	t.Helper()
+	for _, program := range []string{"etcd", "kube-apiserver", "kube-controller-manager", "kubectl", "helm", "bizra"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Errorf("%s is not in PATH: docs/dependencies.md says where to get it", program)
+		}
+	}
+	if t.Failed() {
+		t.FailNow()
+	}
+	c := &cluster{dir: t.TempDir()}
+	c.env = append(os.Environ(), "HOME="+c.dir, "KUBECONFIG="+filepath.Join(c.dir, "kubeconfig"))
+	deploy, err := filepath.Abs("../..")
+	if err == nil {
+		err = os.Symlink(deploy, filepath.Join(c.dir, "deploy"))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	etcd, peer, port, token := "http://127.0.0.1:"+freePort(t), "http://127.0.0.1:"+freePort(t), freePort(t), rand.Text()
+	c.write(t, "accounts.key", newKey(t))
+	c.write(t, "users.csv", token+",operator,1,system:masters\n")
+	c.write(t, "admission.yaml", `
+apiVersion: apiserver.config.k8s.io/v1
+kind: AdmissionConfiguration
+plugins:
+  - name: PodSecurity
+    configuration:
+      apiVersion: pod-security.admission.config.k8s.io/v1
+      kind: PodSecurityConfiguration
+      defaults: {enforce: restricted, warn: restricted}
+`)
+	c.write(t, "kubeconfig", fmt.Sprintf(`
+clusters: [{name: test, cluster: {server: "https://127.0.0.1:%s", certificate-authority: certs/apiserver.crt}}]
+users: [{name: test, user: {token: %s}}]
+contexts: [{name: test, context: {cluster: test, user: test}}]
+current-context: test
+`, port, token))
+
+	c.start(t, "etcd", "--data-dir=etcd", "--listen-client-urls="+etcd, "--advertise-client-urls="+etcd, "--listen-peer-urls="+peer)
+	c.start(t, "kube-apiserver", "--etcd-servers="+etcd, "--bind-address=127.0.0.1", "--secure-port="+port, "--cert-dir=certs",
+		"--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/24",
+		"--token-auth-file=users.csv", "--authorization-mode=RBAC", "--admission-control-config-file=admission.yaml",
+		"--service-account-issuer=test", "--service-account-key-file=accounts.key", "--service-account-signing-key-file=accounts.key")
+	c.await(t, "kubectl get --raw /readyz", "ok")
+	c.start(t, "kube-controller-manager", "--kubeconfig=kubeconfig", "--secure-port=0", "--leader-elect=false",
+		"--controllers=statefulset,serviceaccount,garbagecollector,persistentvolume-binder,pvc-protection,disruption")
+	return c
+}
+
+func freePort(t *testing.T) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	return strings.TrimPrefix(l.Addr().String(), "127.0.0.1:")
+}
+
+func newKey(t *testing.T) string {
+	t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	der, err := x509.MarshalECPrivateKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}))
+}
+
+func (c *cluster) write(t *testing.T, name, text string) {
+	t.Helper()
+	if err := os.WriteFile(filepath.Join(c.dir, name), []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// start runs a server until the test ends. If the test fails, it shows the end of the server's log.
+func (c *cluster) start(t *testing.T, program string, args ...string) {
+	t.Helper()
+	var log strings.Builder
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Dir, cmd.Env, cmd.Stderr = c.dir, c.env, &log
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = cmd.Wait() // the context killed it
+		if t.Failed() {
+			t.Logf("the log of %s ends with:\n%s", program, log.String()[max(0, log.Len()-1000):])
+		}
+	})
+}
+
+func (c *cluster) try(t *testing.T, script string) (string, error) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", script)
+	cmd.Dir, cmd.Env = c.dir, c.env
+	out, err := cmd.CombinedOutput()
+	return strings.TrimSpace(string(out)), err
+}
+
+// run runs shell commands. A warning of the API server counts as a failure.
+func (c *cluster) run(t *testing.T, script string) string {
+	t.Helper()
+	out, err := c.try(t, script)
+	if err != nil || strings.Contains(out, "Warning:") {
+		t.Fatalf("%s\nfailed or warned (%v):\n%s", script, err, out)
+	}
+	return out
+}
+
+// await repeats a command until it prints want.
+func (c *cluster) await(t *testing.T, script, want string) {
+	t.Helper()
+	deadline := time.After(patience)
+	for {
+		out, _ := c.try(t, script)
+		if out == want {
+			return
+		}
+		select {
+		case <-time.After(500 * time.Millisecond):
+		case <-deadline:
+			t.Fatalf("%s\nprints:\n%s\nwant:\n%s", script, out, want)
+		}
+	}
+}
+
+// follow runs the commands in a section of docs/kubernetes.md.
+func (c *cluster) follow(t *testing.T, heading string) {
+	t.Helper()
+	page, err := os.ReadFile("../../../docs/kubernetes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	parts := strings.Split(section, "```")
+	if len(parts) < 3 {
+		t.Fatalf("docs/kubernetes.md has no commands under %q", heading)
+	}
+	for i := 1; i < len(parts); i += 2 {
+		c.run(t, parts[i])
+	}
+}
+
+// TestCluster gives the chart to a real API server, and runs the commands of docs/kubernetes.md.
+func TestCluster(t *testing.T) {
+	c := startCluster(t)
+	module, err := exec.Command("go", "mod", "download", "-json", prometheusOperator).Output()
+	_, dir, _ := strings.Cut(string(module), `"Dir": `)
+	if dir, _, _ = strings.Cut(dir, ",\n"); err != nil {
+		t.Fatalf("download %s: %v\n%s", prometheusOperator, err, module)
+	}
+	// The API server warns about number formats in these definitions, which are not ours.
+	c.run(t, `for kind in servicemonitors prometheusrules; do
+		kubectl create -f `+dir+`/example/prometheus-operator-crd/monitoring.coreos.com_$kind.yaml 2>&1 | sed /^Warning:/d
+	done`)
+	c.await(t, "kubectl get servicemonitors,prometheusrules -o name", "")
+
+	t.Run("dry run", func(t *testing.T) { dryRun(t, c) })
+	t.Run("one region", func(t *testing.T) { oneRegion(t, c) })
+	t.Run("four regions", func(t *testing.T) {
+		c.follow(t, "Run four regions in one cluster")
+		// Each address in the federation document must be the name of a pod that has the keys of that node.
+		var want []string
+		for _, r := range []string{"ap", "eu", "sa", "us"} {
+			for i := range 3 {
+				host := fmt.Sprintf("acme-%d.acme-nodes.bizra-%s", i, r)
+				c.run(t, fmt.Sprintf("bizra federation show world/federation.json | grep -A2 -w %s-%d | grep -F %s.svc", r, i+1, host))
+				want = append(want, fmt.Sprintf("%s bizra-%s-1 bizra-%[2]s-2 bizra-%[2]s-3", host, r))
+			}
+		}
+		c.await(t, `kubectl get pods -A --field-selector metadata.namespace!=agents -o jsonpath='{range .items[*]}`+
+			`{.spec.hostname}.{.spec.subdomain}.{.metadata.namespace} {..sources[*].secret.name}{"\n"}{end}'`, strings.Join(want, "\n"))
+	})
+}
+
+func dryRun(t *testing.T, c *cluster) {
+	const apply = " | kubectl apply --server-side --dry-run=server --validate=strict --warnings-as-errors -f -"
+	c.write(t, "everything.yaml", everything)
+	for _, values := range []string{
+		"--set insecureHTTP=true",
+		"--set tlsSecret=tls --set 'members.nodes={eu-4,eu-5}' --set serviceMonitor.enabled=true --set prometheusRule.enabled=true",
+		"--set accessSecret=access -f deploy/helm/four-regions.yaml",
+		"--set insecureHTTP=true --set image.tag=1 --set networkPolicy.enabled=false",
+		"-f everything.yaml",
+	} {
+		c.run(t, "helm template acme deploy/helm/bizra "+values+apply)
+	}
+	// The dry run must be able to fail.
+	for change, want := range map[string]string{
+		"s/runAsNonRoot: true/runAsNonRoot: false/": "PodSecurity",
+		"s/relabelings:/relabellings:/":             "relabellings",
+		"s/maxReplicas: 2/maxReplicas: 1/":          "minReplicas",
+	} {
+		if out, err := c.try(t, "helm template acme deploy/helm/bizra -f everything.yaml | sed '"+change+"'"+apply); err == nil || !strings.Contains(out, want) {
+			t.Errorf("after %s, the dry run ends with %v; want an error about %s:\n%s", change, err, want, out)
+		}
+	}
+}
+
+func oneRegion(t *testing.T, c *cluster) {
+	// Only a claim that is bound can grow, and nothing here provides volumes.
+	storage := `
+{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner, allowVolumeExpansion: true,
+ metadata: {name: disks, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}}`
+	for i := range 5 {
+		storage += fmt.Sprintf(`
+---
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: disk-%d},
+ spec: {storageClassName: disks, capacity: {storage: 50Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /disk}}}`, i)
+	}
+	c.write(t, "storage.yaml", "---"+storage)
+	c.run(t, "kubectl create -f storage.yaml")
+	get := func(kind, field string) string {
+		return "kubectl -n agents get " + kind + " -o jsonpath='{.items[*]" + field + "}'"
+	}
+
+	c.follow(t, "Start a region of three nodes")
+	c.await(t, get("pods", ".metadata.name"), "acme-0 acme-1 acme-2")
+	c.follow(t, "Answer more reads")
+	c.await(t, get("pods", ".metadata.name"), "acme-0 acme-1 acme-2 acme-members-0")
+
+	// An upgrade of the chart must not undo what the autoscaler did.
+	c.run(t, "kubectl -n agents scale statefulset acme-members --replicas 2")
+	c.follow(t, "Upgrade")
+	c.await(t, get("statefulsets", ".spec.replicas"), "3 2")
+	c.await(t, get("statefulsets", "..image"), "ghcr.io/bizra/bizra:0.2.0 ghcr.io/bizra/bizra:0.2.0")
+
+	c.await(t, get("pvc", ".status.phase"), "Bound Bound Bound Bound Bound")
+	if out, err := c.try(t, "helm -n agents upgrade acme deploy/helm/bizra --reuse-values --set storage.size=100Gi"); err == nil || !strings.Contains(out, "Forbidden") {
+		t.Errorf("docs/kubernetes.md says that Kubernetes refuses a new size, but the upgrade ends with %v:\n%s", err, out)
+	}
+	c.follow(t, "Make the volumes larger")
+	c.await(t, get("pvc", ".spec.resources.requests.storage"), "100Gi 100Gi 100Gi 100Gi 100Gi")
+	c.await(t, get("statefulsets", "..requests.storage"), "100Gi 100Gi")
+	c.await(t, get("pods -l app.kubernetes.io/component=voter", "..ownerReferences[*].name"), "acme acme acme")
+
+	c.follow(t, "Replace a node that lost its volume")
+	c.await(t, "kubectl -n agents get pod acme-1 -o jsonpath='{..sources[1].secret.name}'", "bizra-eu-6")
+	c.await(t, "kubectl -n agents get pvc home-acme-1 -o jsonpath='{.status.phase}{.metadata.deletionTimestamp}'", "Pending")
+}
