@@ -42,8 +42,8 @@ COVER_MIN ?= 90
 GORELEASER ?= $(GO) run github.com/goreleaser/goreleaser/v2@v2.17.0
 # Parts of a release that `make release-check` leaves out. Images need docker buildx.
 SKIP ?= docker
-# How `make image` builds an image.
-BUILD_IMAGE ?= $(if $(shell command -v buildah),buildah build,docker build)
+# How `make image` builds an image. The format OCI has no place for the health check.
+BUILD_IMAGE ?= $(if $(shell command -v buildah),buildah build --format docker,docker build)
 
 # The tools have a module of their own, so that their requirements are not ours.
 TOOL := $(GO) tool -modfile=tools/go.mod

@@ -15,10 +15,6 @@ x-voter: &voter
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  healthcheck:
-    test: [CMD, bizra, status]
-    interval: 30s
-    start_period: 1m
 
 services:
   eu-1:
