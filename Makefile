@@ -207,6 +207,10 @@ growth: ## Fill a region with a million proofs: memory, snapshots, disk and rest
 cover: ## Run every test and print which part of each package they cover; fails below COVER_MIN percent in total
 	@GO='$(GO)' tools/cover.sh $(COVER_MIN) $(TEST_TIMEOUT) $(TEST_PARALLEL)
 
+.PHONY: gates
+gates: build ## Let a real node decide: 99 % of ordinary calls pass FATE, and no owner raises the Gini coefficient above 0.35 (needs jq and curl)
+	@tools/gates.sh
+
 .PHONY: vuln
 vuln: ## Look for known vulnerabilities (GOVULNDB=URL chooses the database)
 	$(TOOL) govulncheck $(if $(GOVULNDB),-db $(GOVULNDB)) ./...
