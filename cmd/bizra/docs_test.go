@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -66,6 +67,16 @@ func TestCLIDocument(t *testing.T) {
 	if *rewriteCLIDocument {
 		if err := os.WriteFile(cliDocumentPath, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
+		}
+	}
+}
+
+// TestHelpSuitsManualPages checks that no help text has a word in angle brackets. A manual page would drop it as HTML.
+func TestHelpSuitsManualPages(t *testing.T) {
+	tag := regexp.MustCompile(`<[a-zA-Z][^<>]*>`)
+	for todo := []*cobra.Command{newRootCommand()}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
+		if c := todo[0]; tag.MatchString(c.Long) {
+			t.Errorf("the help of `%s` has %s: write it in capitals", c.CommandPath(), tag.FindString(c.Long))
 		}
 	}
 }

@@ -39,10 +39,10 @@ func newFederationNewCommand() *cobra.Command {
 	c := &cobra.Command{Use: "new --name NAME --regions A,B,… --out DIR", Short: "Create a federation: its document, its keys, and a home for each node", Args: takes(),
 		Long: `new writes to a new folder:
 
-  federation.json          the federation document, which is public
-  <region>-<i>/            the home of each voter: move it to the machine that runs the voter
-  operators/<region>.key   each region's operator key: keep it offline
-  recovery/<region>.key    replaces lost or stolen operator keys: keep it in another place`,
+  federation.json        the federation document, which is public
+  REGION-N/              the home of each voter: move it to the machine that runs the voter
+  operators/REGION.key   each region's operator key: keep it offline
+  recovery/REGION.key    replaces lost or stolen operator keys: keep it in another place`,
 		Example: `  bizra federation new --name demo --regions eu --voters 3 --out demo
   bizra federation new --name agents --regions eu,us,ap,af --voters 3 --out agents \
       --address eu-1=/dns4/eu1.example.org/tcp/4420 --address eu-2=/dns4/eu2.example.org/tcp/4420
