@@ -162,7 +162,7 @@ func (x *Index) connect(ctx context.Context) error {
 		} else if version != formVersion {
 			return errOtherForm
 		}
-		return x.listUnsent(ctx)
+		return x.createUnsent(ctx)
 	})
 }
 

@@ -35,7 +35,7 @@ type Unsent struct {
 func (x *Index) TrackUnsent(ctx context.Context) error {
 	err := x.change(ctx, func() error {
 		x.unsent = true
-		return x.listUnsent(ctx)
+		return x.createUnsent(ctx)
 	})
 	if err != nil {
 		return fmt.Errorf("list the calls to send: %w", err)
@@ -43,30 +43,14 @@ func (x *Index) TrackUnsent(ctx context.Context) error {
 	return nil
 }
 
-// listUnsent creates the list if it is needed and missing. It must run in a transaction.
-func (x *Index) listUnsent(ctx context.Context) error {
+// createUnsent creates the list if it is needed and missing. It must run in a transaction.
+func (x *Index) createUnsent(ctx context.Context) error {
 	var listed bool
 	err := x.write.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_schema WHERE name = 'unsent'`).Scan(&listed)
 	if err == nil && x.unsent && !listed {
 		_, err = x.write.ExecContext(ctx, unsentSchema)
 	}
 	return err
-}
-
-// OldestUnsent returns the oldest calls to send. It leaves out calls that have changed within the duration quiet,
-// because they may soon change again.
-func (x *Index) OldestUnsent(ctx context.Context, quiet time.Duration, limit int) ([]Unsent, error) {
-	return x.listed(ctx, "ASC", quiet, limit)
-}
-
-// NewestUnsent does the same as [Index.OldestUnsent] for the newest calls.
-func (x *Index) NewestUnsent(ctx context.Context, quiet time.Duration, limit int) ([]Unsent, error) {
-	return x.listed(ctx, "DESC", quiet, limit)
-}
-
-func (x *Index) listed(ctx context.Context, order string, quiet time.Duration, limit int) ([]Unsent, error) {
-	return search(ctx, x, `SELECT u.changes, c.call FROM unsent u JOIN calls c USING (number) WHERE u.at <= ? ORDER BY u.number `+order+` LIMIT ?`,
-		[]any{time.Now().Add(-quiet).UnixMilli(), limit}, func(u *Unsent) []any { return []any{&u.changes, fromJSON{&u.Call}} })
 }
 
 // MarkSent removes calls from the list, except those that have changed since they were read.
@@ -86,4 +70,12 @@ func (x *Index) CountUnsent(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	return counts[0], nil
+}
+
+// ListUnsent returns the oldest calls to send, or the newest. It leaves out calls that have changed within the duration quiet,
+// because they may soon change again.
+func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration, limit int) ([]Unsent, error) {
+	order := map[bool]string{false: "ASC", true: "DESC"}[newest]
+	return search(ctx, x, `SELECT u.changes, c.call FROM unsent u JOIN calls c USING (number) WHERE u.at <= ? ORDER BY u.number `+order+` LIMIT ?`,
+		[]any{time.Now().Add(-quiet).UnixMilli(), limit}, func(u *Unsent) []any { return []any{&u.changes, fromJSON{&u.Call}} })
 }

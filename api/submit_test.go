@@ -255,7 +255,7 @@ func TestLines(t *testing.T) {
 			t.Fatalf("%d lines for %d: %s", len(got), len(lines), w.Body)
 		}
 		for i, l := range lines {
-			var o client.Outcome
+			var o client.ProofResult
 			if err := json.Unmarshal([]byte(got[i]), &o); err != nil {
 				t.Fatalf("line %d: %v", i, err)
 			}

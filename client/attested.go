@@ -38,7 +38,7 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*Receipt, erro
 	}
 	var last *Receipt
 	for {
-		r, err := get[Receipt](ctx, c, "wait for "+id, "/v1/proofs/"+escape(id), c.patience(finality))
+		r, err := get[Receipt](ctx, c, "wait for "+id, "/v1/proofs/"+escape(id), c.waitQuery(finality))
 		if err == nil {
 			err = checkNamed(r, id)
 		}
@@ -56,24 +56,10 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*Receipt, erro
 	}
 }
 
-// patience returns the query parameters of a request that waits for a finality. The wait fits into one attempt.
-func (c *Client) patience(finality string) url.Values {
+// waitQuery returns the query parameters of a request that waits for a finality. The wait fits into one attempt.
+func (c *Client) waitQuery(finality string) url.Values {
 	timeout := min(WaitMax, max(c.cfg.AttemptTimeout-waitMargin, c.cfg.AttemptTimeout/2))
 	return url.Values{"wait": {finality}, "timeout": {timeout.String()}}
-}
-
-// SubmitAwait submits a proof like [Client.Submit], and waits like [Client.Await] if the proof became an entry.
-// If the error matches [ErrNotYet], the receipt has the finality so far.
-func (c *Client) SubmitAwait(ctx context.Context, envelope []byte, finality string) (*Receipt, error) {
-	r, err := c.Submit(ctx, envelope)
-	if err != nil || r.Index == nil || reached(r, finality) {
-		return r, err
-	}
-	later, err := c.Await(ctx, r.Digest, finality)
-	if later == nil {
-		later = r
-	}
-	return later, err
 }
 
 // Bundle returns the bundle of a proof: its entry, and the certificate that covers it. The id is that of [Client.Receipt].
@@ -90,16 +76,16 @@ func (c *Client) SessionBundle(ctx context.Context, id string, wait bool) ([]byt
 	return c.bundle(ctx, "get the bundle of session "+id, "/v1/sessions/"+escape(id)+"/bundle", wait)
 }
 
-func (c *Client) bundle(ctx context.Context, what, path string, patient bool) ([]byte, error) {
+func (c *Client) bundle(ctx context.Context, what, path string, wait bool) ([]byte, error) {
 	for {
 		var q url.Values
-		if patient {
-			q = c.patience(FinalityAttested)
+		if wait {
+			q = c.waitQuery(FinalityAttested)
 		}
 		text, err := get[json.RawMessage](ctx, c, what, path, q)
 		if p, ok := errors.AsType[*Problem](err); ok && p.Status == http.StatusConflict {
 			err = fmt.Errorf("%w: %w", ErrNotYet, err)
-			if patient && periodic.Sleep(ctx, c.cfg.BackoffMin) == nil {
+			if wait && periodic.Sleep(ctx, c.cfg.BackoffMin) == nil {
 				continue
 			}
 		}

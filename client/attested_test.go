@@ -88,34 +88,6 @@ func TestAwaitRefuses(t *testing.T) {
 	}
 }
 
-func TestSubmitAwait(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		began := time.Now()
-		wait := after(began, 10*time.Second, nil, func() *http.Response { return finalReceipt("cd", "attested") })
-		s := &script{reply: func(n int, r *http.Request, body string) (*http.Response, error) {
-			if r.Method == http.MethodPost {
-				return finalReceipt("cd", "committed"), nil
-			}
-			return wait(n, r, body)
-		}}
-		r, err := newClient(t, s, client.Config{}).SubmitAwait(t.Context(), []byte("{}"), client.FinalityAttested)
-		if err != nil || r.Finality != "attested" || time.Since(began) != 10*time.Second || len(s.calls) != 2 {
-			t.Errorf("%+v, %v", r, err)
-		}
-		s.calls = nil
-		if r, err := newClient(t, s, client.Config{}).SubmitAwait(t.Context(), []byte("{}"), client.FinalityCommitted); err != nil || r.Finality != "committed" || len(s.calls) != 1 {
-			t.Errorf("%+v, %v", r, err)
-		}
-		s.reply = func(int, *http.Request, string) (*http.Response, error) {
-			return answer(400, client.MediaJSON, `{"version":1,"code":1,"name":"REJECT_SCHEMA","index":null,"finality":"refused"}`), nil
-		}
-		s.calls = nil
-		if r, err := newClient(t, s, client.Config{}).SubmitAwait(t.Context(), []byte("{}"), client.FinalityAttested); err != nil || r.Accepted() || len(s.calls) != 1 {
-			t.Errorf("what makes no entry is waited for: %+v, %v", r, err)
-		}
-	})
-}
-
 func TestBundle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()

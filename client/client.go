@@ -283,7 +283,7 @@ func (a *answer) expect(media string) error {
 
 // receipt returns the receipt in the answer, or nil.
 func (a *answer) receipt() *Receipt {
-	var o Outcome
+	var o ProofResult
 	if a.media() != MediaJSON || o.UnmarshalJSON(a.body) != nil {
 		return nil
 	}

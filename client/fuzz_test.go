@@ -38,7 +38,7 @@ func FuzzAnswer(f *testing.F) {
 			_, _ = c.Status(t.Context())
 			_, _ = c.Policy(t.Context())
 		}
-		var o client.Outcome
+		var o client.ProofResult
 		if json.Unmarshal([]byte(body), &o) == nil && o.Receipt == nil && o.Problem == nil {
 			t.Fatalf("an outcome of nothing: %q", body)
 		}

@@ -112,14 +112,14 @@ func (r *Recorder) Do(ctx context.Context, a Action, run func(context.Context) e
 
 // result records the end of an action. failure is "" for a success, otherwise the reason.
 func (r *Recorder) result(ctx context.Context, failure string, took time.Duration) error {
-	data := own("record_result", "Records what came of the action.")
+	data := ownData("record_result", "Records what came of the action.")
 	data["input"] = map[string]any{"took_ms": took.Milliseconds()}
 	if failure != "" {
 		data["observation"], data["reason"] = observedFailure, failure
-		return r.must(ctx, session.Failed, data)
+		return r.ownStep(ctx, session.Failed, data)
 	}
 	data["observation"] = observedSuccess
-	return r.must(ctx, session.Validated, data)
+	return r.ownStep(ctx, session.Validated, data)
 }
 
 // Close ends the session. Nothing can be recorded in it afterwards.
@@ -129,7 +129,7 @@ func (r *Recorder) Close(ctx context.Context) error {
 	if err := r.ready(ctx); err != nil {
 		return fmt.Errorf("end session %s: %w", r.id, err)
 	}
-	if err := r.must(ctx, session.Terminated, own("close_session", "Ends the session.")); err != nil {
+	if err := r.ownStep(ctx, session.Terminated, ownData("close_session", "Ends the session.")); err != nil {
 		return fmt.Errorf("end session %s: %w", r.id, err)
 	}
 	return nil
@@ -152,21 +152,21 @@ func (r *Recorder) ready(ctx context.Context) error {
 		if !ok {
 			return fmt.Errorf("session %s is %v: open another one", r.id, r.state)
 		}
-		if err := r.must(ctx, next, own("move_session", "Leads the session from one action to the next.")); err != nil {
+		if err := r.ownStep(ctx, next, ownData("move_session", "Leads the session from one action to the next.")); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// own returns the data of a transition that the recorder itself makes.
-func own(operation, description string) map[string]any {
+// ownData returns the data of a transition that the recorder itself makes.
+func ownData(operation, description string) map[string]any {
 	return map[string]any{"operation": operation, "operation_type": "session", "intent": operation, "input": map[string]any{},
 		"meta": map[string]any{"description": description}}
 }
 
-// must makes a transition of the recorder itself. Its texts are constants in this file, so they stay in the envelope.
-func (r *Recorder) must(ctx context.Context, to session.State, data map[string]any) error {
+// ownStep makes a transition of the recorder itself. Its texts are constants in this file, so they stay in the envelope.
+func (r *Recorder) ownStep(ctx context.Context, to session.State, data map[string]any) error {
 	receipt, err := r.step(ctx, to, data, TextsPlain)
 	if err != nil {
 		return err

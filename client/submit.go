@@ -86,8 +86,8 @@ func (c *Client) post(ctx context.Context, path string, body, envelope []byte) (
 // in the same order. It repeats lines that a node could not decide.
 //
 // If there is an error, SubmitAll also returns the outcomes of the requests before it. It is safe to submit all envelopes again.
-func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]Outcome, error) {
-	outcomes := make([]Outcome, 0, len(envelopes))
+func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]ProofResult, error) {
+	outcomes := make([]ProofResult, 0, len(envelopes))
 	for len(envelopes) > 0 {
 		n, size := 0, 0
 		for n < len(envelopes) && n < BatchLinesMax && (n == 0 || size+len(envelopes[n]) < requestBytesMax) {
@@ -105,8 +105,8 @@ func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]Outcome, 
 }
 
 // submitLines sends one request, and repeats the lines that the node did not decide.
-func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]Outcome, error) {
-	outcomes := make([]Outcome, len(envelopes))
+func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]ProofResult, error) {
+	outcomes := make([]ProofResult, len(envelopes))
 	open := make([]int, 0, len(envelopes))
 	lines := make([][]byte, len(envelopes))
 	for i, e := range envelopes {
@@ -146,7 +146,7 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]Outcome
 	return outcomes, nil
 }
 
-func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]Outcome, error) {
+func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]ProofResult, error) {
 	ans, err := c.do(ctx, request{method: http.MethodPost, path: "/v1/proofs", contentType: MediaNDJSON, body: body})
 	if err == nil {
 		err = ans.expect(MediaNDJSON)
@@ -154,9 +154,9 @@ func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]Outco
 	if err != nil {
 		return nil, err
 	}
-	outcomes := make([]Outcome, 0, count)
+	outcomes := make([]ProofResult, 0, count)
 	for line := range bytes.Lines(ans.body) {
-		var o Outcome
+		var o ProofResult
 		if err := o.UnmarshalJSON(line); err != nil {
 			return nil, fmt.Errorf("line %d of the answer: %w", len(outcomes)+1, err)
 		}

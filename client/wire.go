@@ -56,7 +56,7 @@ type (
 	Receipt = outcome.Receipt
 	// Ruling is the rule of the constitution that matched a transition to computing.
 	Ruling = outcome.Ruling
-	// Standing summarizes how an agent's proofs ended, and what it may do now.
+	// Standing has the results of an agent's proofs so far, and its present limits.
 	Standing = outcome.Standing
 	// Trade is the result of a market action.
 	Trade = outcome.Trade
@@ -113,14 +113,14 @@ func (p *Problem) Temporary() bool {
 	return false
 }
 
-// Outcome is the result of one proof in a batch: a receipt or a problem.
-type Outcome struct {
+// ProofResult is the result of one proof in a batch: a receipt or a problem.
+type ProofResult struct {
 	Receipt *Receipt
 	Problem *Problem
 }
 
 // Err returns nil if the proof was accepted.
-func (o Outcome) Err() error {
+func (o ProofResult) Err() error {
 	switch {
 	case o.Receipt != nil:
 		return o.Receipt.Err()
@@ -131,7 +131,7 @@ func (o Outcome) Err() error {
 }
 
 // MarshalJSON returns the receipt or the problem, as the node sent it.
-func (o Outcome) MarshalJSON() ([]byte, error) {
+func (o ProofResult) MarshalJSON() ([]byte, error) {
 	if o.Receipt != nil {
 		return json.Marshal(o.Receipt)
 	}
@@ -139,7 +139,7 @@ func (o Outcome) MarshalJSON() ([]byte, error) {
 }
 
 // UnmarshalJSON reads a receipt or a problem. Only a receipt has a finality.
-func (o *Outcome) UnmarshalJSON(text []byte) error {
+func (o *ProofResult) UnmarshalJSON(text []byte) error {
 	var kind struct {
 		Finality string `json:"finality"`
 		Status   int    `json:"status"`

@@ -32,6 +32,15 @@ func TestFindings(t *testing.T) {
 	}
 }
 
+// An empty root, such as an empty variable, must not hide the roots after it.
+func TestFindWithEmptyRoot(t *testing.T) {
+	g := guard.New(guard.Config{})
+	got, want := guard.Effects(g.Examine(bash(`find "" ~ -mtime +1 -delete`))), guard.Effects(g.Examine(bash(`find ~ -mtime +1 -delete`)))
+	if !slices.Equal(got, want) {
+		t.Errorf("with an empty root, the effects are %v; want %v", got, want)
+	}
+}
+
 // TestLabels checks that patterns match hosts wherever a command names them, and only if the effect is there.
 func TestLabels(t *testing.T) {
 	g := guard.New(guard.Config{Labels: map[string][]string{"production": {"*.prod.example.com", "db-prod*", "/srv/shop/*"}}})

@@ -33,7 +33,7 @@ func (h *Home) LogDigest(r *Record) string {
 	return h.keyed("log", string(marshal(members)))[:logDigestDigits]
 }
 
-// Logged is what a proof says about the log.
+// Logged has the facts about a log record that a proof contains.
 type Logged struct {
 	ID     string // of the record
 	At     string // time of the call

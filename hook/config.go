@@ -53,8 +53,8 @@ func (c Config) withDefaults() Config {
 		c.Name = machineName()
 	}
 	if c.Person == "" {
-		host, _ := os.Hostname() // without a host name, the user's name must do
-		c.Person = userName() + "@" + host
+		host, _ := os.Hostname() // without a host name, the user's name is enough
+		c.Person = UserName() + "@" + host
 	}
 	c.Version = cmp.Or(c.Version, configVersion)
 	c.Mode, c.Record, c.OnPass = cmp.Or(c.Mode, Enforce), cmp.Or(c.Record, RecordDigest), cmp.Or(c.OnPass, PassDefer)
@@ -73,13 +73,13 @@ const (
 
 // machineName returns "user-host" in lower-case letters, digits and '-'.
 func machineName() string {
-	host, _ := os.Hostname() // without a host name, the user's name must do
+	host, _ := os.Hostname() // without a host name, the user's name is enough
 	host, _, _ = strings.Cut(host, ".")
-	return cmp.Or(plainName(userName()+"-"+host), "agent")
+	return cmp.Or(plainName(UserName()+"-"+host), "agent")
 }
 
-// userName asks the system for the user's name. This can be slow, so hooks read the name from their configuration.
-func userName() string {
+// UserName asks the system for the name of this process's user. This can be slow, so hooks read the name from their configuration.
+func UserName() string {
 	if u, err := user.Current(); err == nil {
 		return u.Username
 	}

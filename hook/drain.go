@@ -54,8 +54,8 @@ func (h *Home) newDrainer(force bool) *drainer {
 	return d
 }
 
-// outbox submits items until none is left. If some must wait, the error matches [errLater]. The items of an agent that the region does not
-// accept now wait in their order, and those of other agents are submitted.
+// outbox submits items until none is left. If some must wait, the error matches [errLater]. If the region refuses an agent for now,
+// that agent's items wait in their order, and those of other agents are submitted.
 func (d *drainer) outbox(ctx context.Context) error {
 	waits := map[string]error{} // by agent
 	for more := true; more; {

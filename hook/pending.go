@@ -77,30 +77,23 @@ type pendingCall struct {
 // pending returns the calls of a CLI session that have no result and are not in the outbox, oldest first. It reads the outbox first,
 // because a note is deleted before its item.
 func (h *Home) pending(cli string) ([]pendingCall, error) {
-	known := map[string]bool{}
+	inOutbox := map[string]bool{}
 	err := h.each(func(i *Item) error {
 		if i.Turn.CLI == cli {
-			known[i.Pending] = true
+			inOutbox[i.Pending] = true
 		}
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	files, err := os.ReadDir(h.path(dirPending, keyOf(cli)))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("list the calls without a result: %w", err)
-	}
 	var calls []pendingCall
-	for _, f := range files {
-		p := pendingCall{key: strings.TrimSuffix(f.Name(), ".json")}
-		if p.key == f.Name() || known[p.key] {
-			continue // unfinished, or in the outbox
+	for _, path := range h.glob(dirPending, keyOf(cli), "*.json") {
+		p := pendingCall{key: strings.TrimSuffix(filepath.Base(path), ".json")}
+		if inOutbox[p.key] {
+			continue
 		}
-		found, err := readIfWhole(h.pendingPath(cli, p.key), &p.note)
+		found, err := readIfWhole(path, &p.note)
 		if err == nil && !found { // the result has arrived meanwhile, or the file was lost in a crash
 			err = h.forgetPending(cli, p.key)
 		}

@@ -16,7 +16,7 @@ import (
 // Options are the inputs of [Run].
 type Options struct {
 	Dir string // the home; default: [relay.HomeDir]
-	// Caller is the process that asks. If it does not name the CLI, the event's format does.
+	// Caller is the hook's process. If it does not name the CLI, Run recognises the CLI by the event.
 	Caller   relay.Caller
 	In       io.Reader // the event
 	Out      io.Writer // the answer

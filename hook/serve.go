@@ -21,7 +21,7 @@ const (
 	hookDrainFor  = 100 * time.Millisecond // time that a hook may spend on submitting
 	drainLockPoll = 100 * time.Millisecond
 	refreshEvery  = time.Minute
-	pauseFault    = 10 * time.Second // after an error without a pause of its own
+	pauseFault    = 10 * time.Second // after any other error
 )
 
 // Drain submits the outbox until the context ends, and updates the home's copy of the constitution. A service should run it.

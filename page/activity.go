@@ -150,7 +150,7 @@ func (h *Handler) activity(q *request) (*content, error) {
 func (h *Handler) summarize(q *request, f *filter, p *activityPage) {
 	since, until := f.query.Since, cmp.Or(f.query.Until, q.now)
 	if since.IsZero() {
-		since, _ = words.ParseTime("today", q.now) // is a time
+		since, _ = words.ParseTime("today", q.now) // cannot fail
 	}
 	step := stepOf(until.Sub(since))
 	counts, err := q.calls.Counts(q.Context(), since, until, step)
@@ -256,22 +256,25 @@ func (s *sums) say(f *filter, period string) *summary {
 	for _, label := range byCount(s.labels)[:min(len(s.labels), 1)] {
 		add(s.labels[label], "", " involved "+label, " involved "+label, "effect", label)
 	}
-	say.join()
+	say.join(0)
 	return say
 }
 
-func (s *summary) join() {
-	for i := range s.Parts {
-		switch len(s.Parts) - i {
-		case 1:
-			s.Parts[i].After = "."
-		case 2:
-			s.Parts[i].After = " and "
-			if len(s.Parts) > 2 {
-				s.Parts[i].After = ", and "
-			}
+// join adds the punctuation of a list: "a, b, and c." more is the number of further parts that the sentence leaves out.
+func (s *summary) join(more int) {
+	n := len(s.Parts)
+	for i := range n {
+		switch after := &s.Parts[i].After; {
+		case i == n-1 && more > 0:
+			*after = fmt.Sprintf(", and %d more.", more)
+		case i == n-1:
+			*after = "."
+		case i < n-2 || more > 0:
+			*after = ", "
+		case n > 2:
+			*after = ", and "
 		default:
-			s.Parts[i].After = ", "
+			*after = " and "
 		}
 	}
 }
@@ -308,11 +311,7 @@ func (h *Handler) sayWho(q *request, f *filter) (*summary, error) {
 		}
 		say.Parts = append(say.Parts, part{Text: text, Link: f.with("/activity", "agent", a.AgentID)})
 	}
-	say.join()
-	if more := len(agents) - namedMax; more > 0 {
-		last := &say.Parts[namedMax-1]
-		say.Parts[namedMax-2].After, last.After = ", ", fmt.Sprintf(", and %d more.", more)
-	}
+	say.join(len(agents) - namedMax)
 	return say, nil
 }
 

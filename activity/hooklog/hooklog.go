@@ -21,7 +21,7 @@ const (
 
 // Read adds the new lines in the log of a home to the index.
 func Read(ctx context.Context, x *activity.Index, h *hook.Home) error {
-	host, _ := os.Hostname() // without a host name, the person's name must do
+	host, _ := os.Hostname() // without a host name, the person's name is enough
 	for lines := linesAtATime; lines == linesAtATime; {
 		lines = 0
 		err := x.Write(ctx, func(w *activity.Writer) error {

@@ -129,7 +129,7 @@ func (e *Exporter) export(ctx context.Context) (more bool, err error) {
 			return false, err
 		}
 	}
-	calls, err := e.index.OldestUnsent(ctx, e.interval, e.batch)
+	calls, err := e.index.ListUnsent(ctx, false, e.interval, e.batch)
 	if err != nil || len(calls) == 0 {
 		return false, err
 	}
@@ -152,7 +152,7 @@ func (e *Exporter) export(ctx context.Context) (more bool, err error) {
 // giveUp removes a call from the list if the receiver refuses it but accepts another one. If it refuses both, the problem may be the
 // receiver, and the call must wait.
 func (e *Exporter) giveUp(ctx context.Context, refused activity.Unsent, reason error) error {
-	others, err := e.index.NewestUnsent(ctx, e.interval, 1)
+	others, err := e.index.ListUnsent(ctx, true, e.interval, 1)
 	if err != nil {
 		return err
 	}

@@ -104,7 +104,7 @@ func (a *audit) begin(ctx context.Context) error {
 	a.origin = checkpoint.Origin(fed.Federation, fed.Region)
 	if d := a.cfg.Document; d != nil {
 		if _, known := d.Region(fed.Region); d.Name != fed.Federation || !known {
-			return fmt.Errorf("audit: the node belongs to region %q of federation %q, but the given federation document is that of %q, with the regions %v", fed.Region, fed.Federation, d.Name, regionNames(d))
+			return fmt.Errorf("audit: the node belongs to region %q of federation %q, but the given federation document is that of %q, with the regions %v", fed.Region, fed.Federation, d.Name, d.RegionNames())
 		}
 	}
 	if err := a.newest(ctx); err != nil {
@@ -119,13 +119,6 @@ func (a *audit) begin(ctx context.Context) error {
 		return errors.Join(err, a.machine.Close())
 	}
 	return nil
-}
-
-func regionNames(d *federation.Document) (names []string) {
-	for i := range d.Regions {
-		names = append(names, d.Regions[i].Name)
-	}
-	return names
 }
 
 // newest reads the checkpoint up to which the ledger is audited. It can verify the signatures only if the checkpoint names the auditor's
@@ -211,7 +204,7 @@ func (a *audit) document(ctx context.Context, digest [32]byte) ([]byte, bool) {
 
 func (a *audit) run(ctx context.Context) error {
 	if a.after == a.tree.N {
-		return a.again()
+		return a.recheck()
 	}
 	bundles, stop := readAhead(ctx, a.cfg.Source, a.cfg.Token, a.tree, a.machine.Size())
 	defer stop()
@@ -332,8 +325,8 @@ func (a *audit) certified(served []byte, size int64) error {
 	return nil
 }
 
-// again checks the certificate once more if there are no new entries.
-func (a *audit) again() error {
+// recheck checks the certificate once more if there are no new entries.
+func (a *audit) recheck() error {
 	_, c, cosigners, err := certificate.WithoutWitnesses(a.served, a.machine.InForce())
 	if err != nil {
 		return notValid("the newest certificate, of %d entries: %w", a.tree.N, err)

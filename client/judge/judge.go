@@ -56,11 +56,11 @@ func (j *Judge) Judge(q client.Question, s Standing) (*client.Judgement, error) 
 	if err != nil {
 		return nil, err
 	}
-	return verdict(&v, &q, &s), nil
+	return judgementOf(&v, &q, &s), nil
 }
 
-// verdict lists the refusals in the order of the gates.
-func verdict(v *gate.Verdict, q *client.Question, s *Standing) *client.Judgement {
+// judgementOf combines the constitution's verdict with the agent's record. The earlier gate decides.
+func judgementOf(v *gate.Verdict, q *client.Question, s *Standing) *client.Judgement {
 	out := &client.Judgement{DecidedBy: string(v.Decision), ToPass: v.ToPass(), Region: s.Region, PolicyHash: v.PolicyHash, Agent: s.Agent}
 	if v.Step != nil {
 		out.Fate, out.Ruling = &v.Step.Scores, v.Step.Ruling

@@ -43,7 +43,7 @@ func openCalls(cmd *cobra.Command) (calls, error) {
 	return nodeCalls{c.Calls(tokenOf(cmd))}, nil
 }
 
-// withCalls returns the code of a command that reads calls.
+// withCalls returns the RunE of a command that reads calls.
 func withCalls(run func(cmd *cobra.Command, from calls, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		from, err := openCalls(cmd)

@@ -40,14 +40,12 @@ func (f *certificateFile) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if f.current == nil {
 		return nil, fmt.Errorf("load the certificate for HTTPS: %w", err)
 	}
-	problem := ""
-	if err != nil {
-		problem = err.Error()
+	if err == nil {
+		f.problem = ""
+	} else if err.Error() != f.problem {
+		f.problem = err.Error()
+		f.note("bizra: the node uses its old certificate for HTTPS until %s and %s match: %s", f.cert, f.key, f.problem)
 	}
-	if problem != "" && problem != f.problem {
-		f.note("bizra: the node uses its old certificate for HTTPS until %s and %s match: %s", f.cert, f.key, problem)
-	}
-	f.problem = problem
 	return f.current, nil
 }
 

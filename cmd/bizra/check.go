@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -75,7 +76,7 @@ func writeCheck(w io.Writer, j *hook.Judgement) {
 	}
 }
 
-// chosenPolicy returns the policy of the constitution in --constitution. Without the flag, it returns that of otherwise.
+// chosenPolicy returns the policy of the constitution in --constitution. Without the flag, it calls otherwise.
 func chosenPolicy(cmd *cobra.Command, otherwise func() (*hook.Policy, error)) (*hook.Policy, error) {
 	path := textFlag(cmd, "constitution")
 	if path == "" {
@@ -90,12 +91,12 @@ func chosenPolicy(cmd *cobra.Command, otherwise func() (*hook.Policy, error)) (*
 
 // policyHere returns the policy for this user's agents. If bizra is not set up, it is the built-in one.
 func policyHere() (*hook.Policy, error) {
-	h, err := existingHome()
+	h, err := openHome()
+	if errors.Is(err, errNotSetUp) {
+		return hook.DefaultPolicy(), nil
+	}
 	if err != nil {
 		return nil, err
-	}
-	if h == nil {
-		return hook.DefaultPolicy(), nil
 	}
 	return h.Policy()
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/client"
 )
 
-// onNode returns the code of a command that uses a node.
+// onNode returns the RunE of a command that uses a node.
 func onNode(run func(cmd *cobra.Command, c *client.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := dial(cmd, readRetriesMax)
@@ -24,7 +24,7 @@ func onNode(run func(cmd *cobra.Command, c *client.Client, args []string) error)
 	}
 }
 
-// reads returns the code of a command that reads something from a node and prints it.
+// reads returns the RunE of a command that reads something from a node and prints it.
 func reads[T any](read func(cmd *cobra.Command, c *client.Client, args []string) (T, error), table func(io.Writer, T)) func(*cobra.Command, []string) error {
 	return onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 		v, err := read(cmd, c, args)
@@ -86,7 +86,7 @@ func openInput(cmd *cobra.Command, path string) (io.ReadCloser, error) {
 	return os.Open(path) //nolint:gosec // the file on the command line
 }
 
-// readBounded reads a file on the command line, or standard input for "-".
+// readBounded reads a file on the command line, or standard input for "-". what and hint are for errors.
 func readBounded(cmd *cobra.Command, path string, bytesMax int64, what, hint string) ([]byte, error) {
 	if path == "-" {
 		return readAll(cmd.InOrStdin(), path, bytesMax, what)

@@ -55,13 +55,6 @@ func readConstitution(cmd *cobra.Command, path string) (*constitution.Constituti
 	return c, nil
 }
 
-type lintProblem struct {
-	Line    int    `json:"line"`
-	Column  int    `json:"column"`
-	Path    string `json:"path"`
-	Message string `json:"message"`
-}
-
 func newConstitutionLintCommand() *cobra.Command {
 	return &cobra.Command{Use: "lint FILE|-", Short: "Check a constitution, and show mistakes with line and column", Args: takes("a constitution"),
 		Long: `lint checks whether a region could adopt a constitution. It prints a line for each fault: file, line, column, member, what is wrong
@@ -72,11 +65,11 @@ and what would be right. The exit code is 1 if there is a fault.`,
 }
 
 type lintReport struct {
-	File       string        `json:"file"`
-	Sound      bool          `json:"sound"`
-	PolicyHash string        `json:"policy_hash,omitempty"`
-	Rules      int           `json:"rules"`
-	Problems   []lintProblem `json:"problems"`
+	File       string                `json:"file"`
+	Sound      bool                  `json:"sound"`
+	PolicyHash string                `json:"policy_hash,omitempty"`
+	Rules      int                   `json:"rules"`
+	Problems   constitution.Problems `json:"problems"`
 }
 
 func runConstitutionLint(cmd *cobra.Command, args []string) error {
@@ -87,12 +80,9 @@ func runConstitutionLint(cmd *cobra.Command, args []string) error {
 	if err := misread(args[0], text, kindConstitution, nil); err != nil {
 		return err
 	}
-	report := lintReport{File: args[0], Problems: []lintProblem{}}
 	c, err := constitution.Parse(text)
 	problems, faulty := errors.AsType[constitution.Problems](err)
-	for _, p := range problems {
-		report.Problems = append(report.Problems, lintProblem(p))
-	}
+	report := lintReport{File: args[0], Problems: append(constitution.Problems{}, problems...)}
 	switch {
 	case err == nil:
 		report.Sound, report.PolicyHash, report.Rules = true, c.PolicyHash(), len(c.Rules)

@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/hook"
-	"github.com/bizra/bizra/hook/relay"
 	"github.com/bizra/bizra/internal/keyfile"
 )
 
@@ -36,8 +35,8 @@ func runConstitutionUse(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	home, err := existingHome()
-	if err != nil {
+	home, err := openHome() // nil if the user has not run `bizra up`
+	if err != nil && !errors.Is(err, errNotSetUp) {
 		return err
 	}
 	f := cmd.Flags().Lookup("operator-key")
@@ -119,13 +118,4 @@ func rulesBeside(rules, others []effect.Rule) (names []string) {
 		}
 	}
 	return names
-}
-
-// existingHome returns the home of this user's hooks, or nil if there is none.
-func existingHome() (*hook.Home, error) {
-	dir, err := relay.HomeDir()
-	if err != nil || !exists(dir) {
-		return nil, err
-	}
-	return hook.Open(dir)
 }

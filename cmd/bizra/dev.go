@@ -39,26 +39,29 @@ Several regions attest each other, as in any federation. With four regions, one 
 	return c
 }
 
-func runDev(cmd *cobra.Command, _ []string) (err error) {
+func runDev(cmd *cobra.Command, _ []string) error {
 	log := newLogger(cmd, logLevel(cmd))
 	dir := textFlag(cmd, "dir")
 	if dir == "" {
-		passing, err := os.MkdirTemp("", "bizra-dev-")
+		temporary, err := os.MkdirTemp("", "bizra-dev-")
 		if err != nil {
 			return fmt.Errorf("make a folder for the data: %w", err)
 		}
-		defer os.RemoveAll(passing)
-		dir = filepath.Join(passing, "federation")
+		defer os.RemoveAll(temporary)
+		dir = filepath.Join(temporary, "federation")
 	}
-	d, err := openDev(cmd, dir)
+	doc, err := openDev(cmd, dir)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, d.close()) }()
-	if err := d.start(cmd, log); err != nil {
-		return err
+	nodes, err := startDev(cmd, dir, doc, log)
+	if err == nil {
+		err = untilStopped(cmd, func() { log.Warn("SIGHUP has no effect: `bizra dev` has no configuration to reload") }, nodes...)
 	}
-	return untilStopped(cmd, func() { log.Warn("SIGHUP has no effect: `bizra dev` has no configuration to reload") }, d.nodes...)
+	for _, n := range nodes {
+		err = errors.Join(err, n.Close())
+	}
+	return err
 }
 
 const (
@@ -67,16 +70,8 @@ const (
 	devReadyPoll   = 50 * time.Millisecond
 )
 
-// dev is a federation whose nodes all run in this process.
-type dev struct {
-	dir     string
-	regions int
-	homes   []string
-	nodes   []*node.Node
-}
-
 // openDev opens the federation in a folder, and creates it if there is none.
-func openDev(cmd *cobra.Command, dir string) (*dev, error) {
+func openDev(cmd *cobra.Command, dir string) (*federation.Document, error) {
 	path := filepath.Join(dir, node.FileDocument)
 	if !exists(path) {
 		regions := strings.Split(devRegions, "")[:intFlag(cmd, "regions")]
@@ -88,16 +83,7 @@ func openDev(cmd *cobra.Command, dir string) (*dev, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := sameShape(cmd, dir, doc); err != nil {
-		return nil, err
-	}
-	d := &dev{dir: dir, regions: len(doc.Regions)}
-	for _, r := range doc.Regions {
-		for _, v := range r.Voters {
-			d.homes = append(d.homes, filepath.Join(dir, v.Name))
-		}
-	}
-	return d, nil
+	return doc, sameShape(cmd, dir, doc)
 }
 
 // sameShape returns an error if the flags ask for another federation than the one in the folder.
@@ -110,41 +96,42 @@ func sameShape(cmd *cobra.Command, dir string, doc *federation.Document) error {
 	return nil
 }
 
-// start starts all nodes and waits until they are ready. The others join through the first one.
-func (d *dev) start(cmd *cobra.Command, log *slog.Logger) error {
-	host, port, err := net.SplitHostPort(textFlag(cmd, "http"))
-	first, perr := strconv.Atoi(port)
+// startDev starts all nodes and waits until they are ready. The others join through the first one. The caller must close the nodes,
+// even after an error.
+func startDev(cmd *cobra.Command, dir string, doc *federation.Document, log *slog.Logger) (nodes []*node.Node, err error) {
+	host, text, err := net.SplitHostPort(textFlag(cmd, "http"))
+	port, perr := strconv.Atoi(text)
 	if err := errors.Join(err, perr); err != nil {
-		return usagef("--http: it must be HOST:PORT such as %s: %w", httpDefault, err)
+		return nil, usagef("--http: it must be HOST:PORT such as %s: %w", httpDefault, err)
 	}
-	for i, home := range d.homes {
-		cfg := node.Config{Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Version: programVersion(), Activity: filepath.Join(home, node.FileActivity), Log: log}
-		cfg.API.OpenEntries = true // these nodes are only for trying things out
-		cfg.HTTP = net.JoinHostPort(host, strconv.Itoa(first))
-		if first != 0 {
-			cfg.HTTP = net.JoinHostPort(host, strconv.Itoa(first+i))
-		}
-		if i > 0 {
-			cfg.Join = d.nodes[0].Addresses()
-		}
-		n, err := node.Start(cmd.Context(), cfg)
-		if err != nil {
-			return err
-		}
-		d.nodes = append(d.nodes, n)
-	}
-	if err := awaitReady(cmd.Context(), d.nodes...); err != nil {
-		return err
-	}
-	for _, n := range d.nodes {
-		if err := announce(cmd, n); err != nil {
-			return err
+	for _, r := range doc.Regions {
+		for _, v := range r.Voters {
+			home := filepath.Join(dir, v.Name)
+			cfg := node.Config{Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: net.JoinHostPort(host, strconv.Itoa(port)),
+				Version: programVersion(), Activity: filepath.Join(home, node.FileActivity), Log: log}
+			cfg.API.OpenEntries = true // these nodes are only for trying things out
+			if len(nodes) > 0 {
+				cfg.Join = nodes[0].Addresses()
+			}
+			n, err := node.Start(cmd.Context(), cfg)
+			if err != nil {
+				return nodes, err
+			}
+			if nodes = append(nodes, n); port != 0 {
+				port++
+			}
 		}
 	}
-	if asJSON(cmd) {
-		return nil
+	if err := awaitReady(cmd.Context(), nodes...); err != nil {
+		return nodes, err
 	}
-	return d.greet(cmd.OutOrStdout())
+	for _, n := range nodes {
+		err = errors.Join(err, announce(cmd, n))
+	}
+	if !asJSON(cmd) {
+		greet(cmd.OutOrStdout(), dir, nodes[0].HTTPAddress(), len(doc.Regions), len(nodes))
+	}
+	return nodes, err
 }
 
 // awaitReady waits until all nodes are ready.
@@ -168,15 +155,14 @@ func awaitReady(ctx context.Context, nodes ...*node.Node) error {
 	return nil
 }
 
-func (d *dev) greet(w io.Writer) error {
-	url := d.nodes[0].HTTPAddress()
-	up, wait, offline := fmt.Sprintf("A region of %s is up.", words.Count(len(d.homes), "voter", "voters")), "", ""
-	if d.regions > 1 {
-		up = fmt.Sprintf("A federation of %d regions is up, %d nodes in all.", d.regions, len(d.homes))
+func greet(w io.Writer, dir, url string, regions, nodes int) {
+	up, wait, offline := fmt.Sprintf("A region of %s is up.", words.Count(nodes, "voter", "voters")), "", ""
+	if regions > 1 {
+		up = fmt.Sprintf("A federation of %d regions is up, %d nodes in all.", regions, nodes)
 		wait = " --wait attested"
-		offline = fmt.Sprintf("\n  bizra bundle --session s1 --out bundle.json\n  bizra verify bundle.json --federation %s", words.Shell(filepath.Join(d.dir, node.FileDocument)))
+		offline = fmt.Sprintf("\n  bizra bundle --session s1 --out bundle.json\n  bizra verify bundle.json --federation %s", words.Shell(filepath.Join(dir, node.FileDocument)))
 	}
-	_, err := fmt.Fprintf(w, `
+	fmt.Fprintf(w, `
 %s Data are in %s.
 Open %s/ in a browser, or in another terminal:
 
@@ -186,14 +172,5 @@ Open %s/ in a browser, or in another terminal:
   bizra session show s1%s
 
 Ctrl-C stops it.
-`, up, d.dir, url, url, wait, offline)
-	return err
-}
-
-func (d *dev) close() error {
-	var errs []error
-	for _, n := range d.nodes {
-		errs = append(errs, n.Close())
-	}
-	return errors.Join(errs...)
+`, up, dir, url, url, wait, offline)
 }

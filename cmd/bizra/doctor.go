@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -110,11 +111,8 @@ func checkFolders(cmd *cobra.Command, folders []string) ([]finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	home, err := openUserHome()
-	var records *hook.Home
-	if err == nil {
-		records, err = hook.Open(string(home)) // the hook does the same when a CLI runs it
-	}
+	home := must(openUserHome())            // settingsOf has found it
+	records, err := hook.Open(string(home)) // the hook does the same when a CLI runs it
 	if err != nil {
 		return nil, err
 	}
@@ -133,28 +131,25 @@ func checkFolders(cmd *cobra.Command, folders []string) ([]finding, error) {
 	}
 	ctx, cancel := patiently(cmd, doctorWithin)
 	defer cancel()
-	results := make([]doctor.Result, len(folders)*len(clis))
+	findings := make([]finding, len(folders)*len(clis))
 	var checks sync.WaitGroup
 	for i, c := range clis {
 		checks.Go(func() {
 			for j, folder := range folders { // one after the other, because a CLI locks its own files
-				results[j*len(clis)+i] = doctor.Check(ctx, c, h, folder)
+				findings[j*len(clis)+i] = checkCLI(ctx, c, h, folder)
 			}
 		})
 	}
 	checks.Wait()
-	findings := make([]finding, 0, len(results)+1)
-	for i := range results {
-		findings = append(findings, findingOf(&results[i]))
-	}
 	if len(names) == 0 && home.hasRegion() {
 		findings = append(findings, checkLog(ctx, records))
 	}
 	return findings, nil
 }
 
-func findingOf(r *doctor.Result) finding {
-	f := finding{Where: r.Folder, Check: r.Title, State: stateOK, Text: "governed", Do: r.Advice}
+func checkCLI(ctx context.Context, c *agentcli.CLI, h agentcli.Hook, folder string) finding {
+	r := doctor.Check(ctx, c, h, folder)
+	f := finding{Where: folder, Check: c.Title, State: stateOK, Text: "governed", Do: r.Advice}
 	switch {
 	case !r.Governed:
 		f.State, f.Text = stateFault, "not governed: "+r.Fault

@@ -63,8 +63,8 @@ func checkNode(cmd *cobra.Command, folders []string) ([]finding, error) {
 	}
 	var given []setting
 	for _, name := range []string{"config", "home"} {
-		if f := cmd.Flags().Lookup(name); f.Changed {
-			given = append(given, setting{name: name, values: []string{f.Value.String()}})
+		if cmd.Flags().Changed(name) {
+			given = append(given, setting{name: name, values: listFlag(cmd, name)})
 		}
 	}
 	c := &nodeCheck{where: given[0].values[0]}
@@ -256,8 +256,7 @@ func (c *nodeCheck) running(ctx context.Context, to *client.Client) {
 		c.voters(s)
 	}
 	c.clocks(s)
-	peers, err := to.Peers(ctx)
-	if err != nil {
+	if peers, err := to.Peers(ctx); err != nil {
 		c.add("versions", stateFault, err.Error(), "")
 	} else {
 		c.versions(s, peers)

@@ -64,7 +64,7 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 	}
 	if name := textFlag(cmd, "remove-region"); name != "" {
 		if _, ok := next.Region(name); !ok {
-			return usagef("--remove-region %q: the document has the regions %s", name, strings.Join(regionNames(was), ", "))
+			return usagef("--remove-region %q: the document has the regions %s", name, strings.Join(was.RegionNames(), ", "))
 		}
 		next.Regions = slices.DeleteFunc(next.Regions, func(r federation.Region) bool { return r.Name == name })
 	}

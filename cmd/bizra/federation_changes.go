@@ -58,7 +58,7 @@ func copiedEntries(ctx context.Context, c *client.Client) map[string]int64 {
 	return sizes
 }
 
-// partChanges describes the changes that a region's operators decide.
+// partChanges describes the changes of a region's operators, voters and market.
 func partChanges(was, next *federation.Region) (changes []string) {
 	add := func(changed bool, format string, args ...any) {
 		if changed {
@@ -114,7 +114,7 @@ func constitutionChanges(was, next *federation.Document) string {
 	return fmt.Sprintf("--- constitution of version %d, in force\n+++ constitution of version %d, proposed\n@@%s", was.Version, next.Version, lines)
 }
 
-// approvalsMissing says whose approval a document still needs, or returns "" if there are enough.
+// approvalsMissing returns a sentence about the approvals that a document still needs, or "" if it has enough.
 // next is nil if the node does not have the text.
 func approvalsMissing(was, next *federation.Document, approved []string) string {
 	var concerned []string

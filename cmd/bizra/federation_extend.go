@@ -39,7 +39,7 @@ func runFederationExtend(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	if _, known := was.Region(name); known != replace {
-		return usagef("the document has the regions %s: choose a new name, or replace one of them with --replace", strings.Join(regionNames(was), ", "))
+		return usagef("the document has the regions %s: choose a new name, or replace one of them with --replace", strings.Join(was.RegionNames(), ", "))
 	}
 	next := was.Next()
 	next.Regions = slices.DeleteFunc(next.Regions, func(r federation.Region) bool { return r.Name == name })
@@ -59,11 +59,4 @@ func runFederationExtend(cmd *cobra.Command, args []string) error {
 		fmt.Fprintf(w, "\nAn operator of the federation proposes it:  bizra federation propose --document %s --operator-key FILE\nWhen it is in force, start each node:      bizra node --home %s\n",
 			words.Shell(s.Document), words.Shell(filepath.Join(out, f.homes[0].Name)))
 	})
-}
-
-func regionNames(d *federation.Document) (names []string) {
-	for i := range d.Regions {
-		names = append(names, d.Regions[i].Name)
-	}
-	return names
 }

@@ -123,7 +123,7 @@ func proposeDocument(cmd *cobra.Command, c *client.Client, was, next *federation
 			}
 		}
 		if st.Version >= next.Version {
-			approved = regionNames(was)
+			approved = was.RegionNames()
 		}
 	}
 	text := "Enough regions have approved it. They adopt it within seconds."

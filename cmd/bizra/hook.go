@@ -54,7 +54,7 @@ func openHome() (*hook.Home, error) {
 	return hook.Open(dir)
 }
 
-// withHome returns the code of a command that uses the home of this user's hooks.
+// withHome returns the RunE of a command that uses the home of this user's hooks.
 func withHome(run func(cmd *cobra.Command, h *hook.Home, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		h, err := openHome()
@@ -107,10 +107,7 @@ func counts(of map[string]int) string {
 	for _, name := range slices.Sorted(maps.Keys(of)) {
 		parts = append(parts, fmt.Sprintf("%d %s", of[name], name))
 	}
-	if len(parts) == 0 {
-		return "none"
-	}
-	return strings.Join(parts, ", ")
+	return cmp.Or(strings.Join(parts, ", "), "none")
 }
 
 func newHookModeCommand() *cobra.Command {
@@ -139,8 +136,7 @@ func newHookModeCommand() *cobra.Command {
 func newHookFlushCommand() *cobra.Command {
 	c := &cobra.Command{Use: "flush", Short: "Submit the waiting records", Args: takes(), Example: "  bizra hook flush --within 1m",
 		RunE: withHome(func(cmd *cobra.Command, h *hook.Home, _ []string) error {
-			within := durationFlag(cmd, "within")
-			ctx, cancel := patiently(cmd, within)
+			ctx, cancel := patiently(cmd, durationFlag(cmd, "within"))
 			defer cancel()
 			n, err := h.Flush(ctx)
 			if err != nil {

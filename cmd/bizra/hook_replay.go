@@ -63,33 +63,24 @@ var errNoEvents = errors.New("no line can be read")
 // replayTo prints the decision for each event. It returns errNoEvents if it can read no event, and then prints nothing.
 func replayTo(out, errOut io.Writer, j *hook.Judge, in io.Reader) (unread int, err error) {
 	enc := newJSONEncoder(out)
-	write := func(r hook.Replayed) error {
-		if r.Problem != "" {
-			if unread++; unread <= problemsShown {
-				fmt.Fprintf(errOut, "event %s: %s\n", r.ID, r.Problem)
-			}
-		}
-		return enc.Encode(r)
-	}
 	var held []hook.Replayed // lines before the first event
 	found := false
-	err = j.Replay(in, func(r hook.Replayed) error {
-		found = found || r.Problem == ""
-		switch held = append(held, r); {
-		case !found && len(held) > unreadMax:
-			return fmt.Errorf("%w: %s", errNoEvents, held[0].Problem)
-		case !found:
-			return nil
+	err = j.Replay(in, func(r hook.Replayed) (err error) {
+		held, found = append(held, r), found || r.Problem == ""
+		if !found && len(held) > unreadMax {
+			return errNoEvents
 		}
-		for _, r := range held {
-			if err := write(r); err != nil {
-				return err
+		for ; found && len(held) > 0 && err == nil; held = held[1:] {
+			if r := held[0]; r.Problem != "" {
+				if unread++; unread <= problemsShown {
+					fmt.Fprintf(errOut, "event %s: %s\n", r.ID, r.Problem)
+				}
 			}
+			err = enc.Encode(held[0])
 		}
-		held = held[:0]
-		return nil
+		return err
 	})
-	if err == nil && len(held) > 0 {
+	if !found && len(held) > 0 {
 		err = fmt.Errorf("%w: %s", errNoEvents, held[0].Problem)
 	}
 	return unread, err

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"os/user"
 	"slices"
 	"strings"
 	"time"
@@ -269,7 +268,7 @@ func (h *installation) move(cmd *cobra.Command, from, to, name string, change fu
 	return unsent, errors.Join(err, h.start(cmd, false)) // even after an error, otherwise records would never be submitted
 }
 
-// moveRecords does the part of move for which no service may run.
+// moveRecords is move without stopping and starting the service, which must not run.
 func (h *installation) moveRecords(ctx context.Context, from, to, name string, change func() error) (unsent int, err error) {
 	release, err := userservice.Lock(h.path(fileServiceLock))
 	if err != nil {
@@ -333,7 +332,7 @@ func (h *installation) showTeam(cmd *cobra.Command, t *team) error {
 URL is a server of that region, %s on the server itself. FILE is the operator's key.
 If the server requires tokens, the operator first sets %s to one with the role operator.
 Until then, %s.
-%s`, t.name(), when, userName(), strings.Join(result.Unregistered, " \\\n    "), nodeDefault, tokenVariable, until, teamLogHelp)
+%s`, t.name(), when, cmp.Or(hook.UserName(), "OWNER"), strings.Join(result.Unregistered, " \\\n    "), nodeDefault, tokenVariable, until, teamLogHelp)
 }
 
 const teamLogHelp = `
@@ -351,14 +350,6 @@ func (h *installation) approverUnregistered(ctx context.Context) (bool, error) {
 	}
 	_, err := h.client.Agent(ctx, approverID(public))
 	return errors.Is(err, client.ErrNotFound), nil // if the region does not answer, `bizra status` says so
-}
-
-// userName returns the person who is responsible for the agents of this machine.
-func userName() string {
-	if u, err := user.Current(); err == nil {
-		return u.Username
-	}
-	return "OWNER"
 }
 
 // teamAgents returns the agents to register: this machine, which opens the connection, and the agents that sign proofs.

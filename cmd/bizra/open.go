@@ -49,12 +49,51 @@ With --node, the pages show the calls of all agents of a region. If the region r
 	return c
 }
 
-func runOpen(cmd *cobra.Command, _ []string) (err error) {
-	cfg, done, err := pageConfig(cmd)
+// runOpen serves pages about this machine's agents, or about those of a region.
+func runOpen(cmd *cobra.Command, _ []string) error {
+	_, local := wantsLaptop(cmd)
+	if local {
+		if calls, err := openLocalCalls(cmd.Context()); err == nil {
+			return errors.Join(servePages(cmd, localPages(calls)), calls.Close())
+		} else if !errors.Is(err, errNotSetUp) {
+			return err
+		}
+	}
+	nodes, err := targets(cmd)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, done()) }()
+	cfg := page.Config{Unreachable: "Start the node, or name another with --node.", LogFlags: "--node " + nodes[0]}
+	if cfg.Region, err = client.New(pageClient(nodes)); err != nil {
+		return &usageError{err}
+	}
+	if local { // the address is only the default one
+		if _, err := cfg.Region.Status(cmd.Context()); unreached(err) {
+			return errNotSetUp
+		}
+	}
+	if cmd.Flags().Changed("reader") {
+		key, err := openKey(cmd, "reader", "the reader key")
+		if err != nil {
+			return err
+		}
+		cfg.Token = (&readerTokens{region: cfg.Region, key: key}).get
+	}
+	return servePages(cmd, cfg)
+}
+
+func localPages(calls *localCalls) page.Config {
+	cfg := page.Config{Region: calls.home.Connect(pageClient(calls.home.Config.Nodes)), Calls: checkedCalls{calls}, Approvals: pageApprovals{calls.home},
+		Unreachable: "Run `bizra up`, or `bizra status` to see why."}
+	if document := filepath.Join(calls.home.Dir, dirRegion, node.FileDocument); exists(document) {
+		cfg.Document = tilde(document)
+	}
+	return cfg
+}
+
+func servePages(cmd *cobra.Command, cfg page.Config) error {
+	defer cfg.Region.Close()
+	cfg.Log = newLogger(cmd, logLevel(cmd))
 	pages, err := page.New(cfg)
 	if err != nil {
 		return err
@@ -68,55 +107,6 @@ func runOpen(cmd *cobra.Command, _ []string) (err error) {
 		return errors.Join(err, l.Close())
 	}
 	return serveHTTP(cmd.Context(), ownListener{l}, a, cfg.Log)
-}
-
-// pageConfig returns the settings for pages about this machine's agents, or about those of a region.
-func pageConfig(cmd *cobra.Command) (cfg page.Config, done func() error, err error) {
-	cfg.Log = newLogger(cmd, logLevel(cmd))
-	_, local := wantsLaptop(cmd)
-	if local {
-		calls, err := openLocalCalls(cmd.Context())
-		if !errors.Is(err, errNotSetUp) {
-			return localPages(cfg, calls, err)
-		}
-	}
-	nodes, err := targets(cmd)
-	if err != nil {
-		return cfg, nil, err
-	}
-	if cfg.Region, err = pageClient(nodes); err != nil {
-		return cfg, nil, &usageError{err}
-	}
-	if local { // the address is only the default one
-		if _, err := cfg.Region.Status(cmd.Context()); unreached(err) {
-			return cfg, nil, errNotSetUp
-		}
-	}
-	cfg.Unreachable = "Start the node, or name another with --node."
-	cfg.LogFlags = "--node " + nodes[0]
-	if cmd.Flags().Changed("reader") {
-		key, err := openKey(cmd, "reader", "the reader key")
-		if err != nil {
-			return cfg, nil, err
-		}
-		cfg.Token = (&readerTokens{region: cfg.Region, key: key}).get
-	}
-	return cfg, func() error { cfg.Region.Close(); return nil }, nil
-}
-
-func localPages(cfg page.Config, calls *localCalls, err error) (page.Config, func() error, error) {
-	if err != nil {
-		return cfg, nil, err
-	}
-	if cfg.Region, err = pageClient(calls.home.Config.Nodes); err != nil {
-		return cfg, nil, errors.Join(err, calls.Close())
-	}
-	cfg.Calls, cfg.Approvals = checkedCalls{calls}, pageApprovals{calls.home}
-	cfg.Unreachable = "Run `bizra up`, or `bizra status` to see why."
-	if document := filepath.Join(calls.home.Dir, dirRegion, node.FileDocument); exists(document) {
-		cfg.Document = tilde(document)
-	}
-	return cfg, func() error { cfg.Region.Close(); return calls.Close() }, nil
 }
 
 // checkedCalls marks the calls that somebody changed in the log.
@@ -140,10 +130,10 @@ func (c checkedCalls) Get(ctx context.Context, id string) (*client.Call, error) 
 	return &one[0], nil
 }
 
-// pageClient returns a client with short timeouts, so that pages load quickly.
-func pageClient(nodes []string) (*client.Client, error) {
+// pageClient configures a client with short timeouts, so that pages load quickly.
+func pageClient(nodes []string) client.Config {
 	retriesMax := cmp.Or(len(nodes)-1, -1) // each node is asked once; 0 would mean the default
-	return client.New(client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: true, AttemptTimeout: reachWithin, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)})
+	return client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: true, AttemptTimeout: reachWithin, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)}
 }
 
 // readerTokens creates reader tokens for the pages, and renews them before they expire.

@@ -81,7 +81,7 @@ func (l ownListener) Accept() (net.Conn, error) {
 		}
 		table, err := os.ReadFile("/proc/net/tcp")
 		if err != nil { // not on Linux
-			return c, nil //nolint:nilerr // the cookie must do
+			return c, nil //nolint:nilerr // only the cookie protects the pages then
 		}
 		client, _ := netip.ParseAddrPort(c.RemoteAddr().String())
 		server, _ := netip.ParseAddrPort(c.LocalAddr().String())

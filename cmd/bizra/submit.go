@@ -111,7 +111,7 @@ func runSubmit(cmd *cobra.Command, args []string) (err error) {
 
 // submitter submits signed envelopes and returns an outcome for each, in the same order.
 type submitter interface {
-	SubmitAll(ctx context.Context, envelopes [][]byte) ([]client.Outcome, error)
+	SubmitAll(ctx context.Context, envelopes [][]byte) ([]client.ProofResult, error)
 }
 
 // submission is one run of the command submit. It collects proofs in batches. It sends a batch when it is full, or when the next
@@ -129,8 +129,8 @@ type submission struct {
 	waiting  map[string]bool // sessions with a proof that is not submitted yet
 
 	until *waiting
-	held  []client.Outcome // outcomes to print when they are attested
-	last  *client.Receipt  // receipt of the last entry among them
+	held  []client.ProofResult // outcomes to print when they are attested
+	last  *client.Receipt      // receipt of the last entry among them
 
 	sent, refused, undecided int
 	first                    error // first error of a proof
@@ -139,12 +139,15 @@ type submission struct {
 const itemBytesMax = 1 << 20 // one JSON object in the input, which may be indented
 
 func (s *submission) run(ctx context.Context, in io.Reader) error {
-	counted := &countingReader{r: in}
-	dec := json.NewDecoder(counted)
+	limited := &io.LimitedReader{R: in}
+	dec := json.NewDecoder(limited)
 	for n := 1; ; n++ {
-		counted.limit = counted.n + itemBytesMax
+		limited.N = itemBytesMax
 		var item json.RawMessage
 		err := dec.Decode(&item)
+		if err != nil && limited.N == 0 {
+			err = fmt.Errorf("one object has more than %d bytes", itemBytesMax)
+		}
 		if errors.Is(err, io.EOF) {
 			break
 		}
@@ -163,20 +166,6 @@ func (s *submission) run(ctx context.Context, in io.Reader) error {
 		return errors.New("the input is empty: give one JSON object a line")
 	}
 	return s.flush(ctx)
-}
-
-type countingReader struct {
-	r        io.Reader
-	n, limit int64
-}
-
-func (c *countingReader) Read(b []byte) (int, error) {
-	if c.n >= c.limit {
-		return 0, fmt.Errorf("one object has more than %d bytes", itemBytesMax)
-	}
-	n, err := c.r.Read(b)
-	c.n += int64(n)
-	return n, err
 }
 
 // add adds an item of the input: a signed envelope or a bare payload.
@@ -298,7 +287,7 @@ func (s *submission) flush(ctx context.Context) error {
 }
 
 // take counts an outcome and prints it. If the command waits for attestation, it prints it later.
-func (s *submission) take(o client.Outcome) error {
+func (s *submission) take(o client.ProofResult) error {
 	s.sent++
 	if err := o.Err(); err != nil {
 		if o.Receipt == nil && o.Problem.Code == nil {
@@ -323,7 +312,7 @@ func (s *submission) take(o client.Outcome) error {
 		}
 		return nil
 	}
-	return printOutcome(s.out, o)
+	return json.NewEncoder(s.out).Encode(o)
 }
 
 // settle waits until all outcomes in held are attested, and prints them. When the last entry is attested, all earlier ones are too.
@@ -338,18 +327,9 @@ func (s *submission) settle(ctx context.Context) error {
 	}
 	var err error
 	for _, o := range s.held {
-		err = errors.Join(err, printOutcome(s.out, o))
+		err = errors.Join(err, json.NewEncoder(s.out).Encode(o))
 	}
 	s.held, s.last = nil, nil
-	return err
-}
-
-func printOutcome(out io.Writer, o client.Outcome) error {
-	text, err := o.MarshalJSON()
-	if err != nil {
-		return err
-	}
-	_, err = fmt.Fprintf(out, "%s\n", text)
 	return err
 }
 

@@ -21,15 +21,15 @@ import (
 // recorder is a node that accepts all proofs that decide does not refuse.
 type recorder struct {
 	batches []int
-	decide  func(n int, env *pci.Envelope) client.Outcome // nil: accept
+	decide  func(n int, env *pci.Envelope) client.ProofResult // nil: accept
 	fail    error
 	seen    int
 	indexed bool // receipts have the index of their entry
 }
 
-func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]client.Outcome, error) {
+func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]client.ProofResult, error) {
 	r.batches = append(r.batches, len(envelopes))
-	var outs []client.Outcome
+	var outs []client.ProofResult
 	for _, e := range envelopes {
 		env, err := pci.Decode(e)
 		if err != nil {
@@ -52,7 +52,7 @@ func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]client.Ou
 		if index := int64(r.seen - 1); r.indexed {
 			receipt.Index = &index
 		}
-		outs = append(outs, client.Outcome{Receipt: receipt})
+		outs = append(outs, client.ProofResult{Receipt: receipt})
 	}
 	return outs, nil
 }
@@ -90,9 +90,9 @@ func TestSubmitBatches(t *testing.T) {
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
 			var heads []string
-			r := &recorder{decide: func(_ int, env *pci.Envelope) client.Outcome {
+			r := &recorder{decide: func(_ int, env *pci.Envelope) client.ProofResult {
 				heads = append(heads, env.Payload.StateHash)
-				return client.Outcome{}
+				return client.ProofResult{}
 			}}
 			var out bytes.Buffer
 			s := newTestSubmission(r, &out)
@@ -123,24 +123,24 @@ func TestSubmitBatches(t *testing.T) {
 func TestSubmitVerdicts(t *testing.T) {
 	code := pci.RejectSignature
 	cases := map[string]struct {
-		second client.Outcome
+		second client.ProofResult
 		fail   error
 		exit   int
 		says   string
 	}{
-		"accepted":            {client.Outcome{}, nil, exitOK, ""},
-		"refused":             {client.Outcome{Receipt: &client.Receipt{Code: pci.RejectNonceReplay, Message: "m", Finality: "refused"}}, nil, exitRefused, "1 of 3 proofs were refused"},
-		"refused, no receipt": {client.Outcome{Problem: &client.Problem{Status: 400, Code: &code, Name: code.String()}}, nil, exitRefused, "REJECT_SIGNATURE"},
-		"undecided":           {client.Outcome{Problem: &client.Problem{Status: 503, Title: "t"}}, nil, exitFailure, "1 of 3 proofs were left undecided"},
-		"cut off":             {client.Outcome{}, errors.New("gone"), exitFailure, "after 1 proofs were decided: gone"},
+		"accepted":            {client.ProofResult{}, nil, exitOK, ""},
+		"refused":             {client.ProofResult{Receipt: &client.Receipt{Code: pci.RejectNonceReplay, Message: "m", Finality: "refused"}}, nil, exitRefused, "1 of 3 proofs were refused"},
+		"refused, no receipt": {client.ProofResult{Problem: &client.Problem{Status: 400, Code: &code, Name: code.String()}}, nil, exitRefused, "REJECT_SIGNATURE"},
+		"undecided":           {client.ProofResult{Problem: &client.Problem{Status: 503, Title: "t"}}, nil, exitFailure, "1 of 3 proofs were left undecided"},
+		"cut off":             {client.ProofResult{}, errors.New("gone"), exitFailure, "after 1 proofs were decided: gone"},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			r := &recorder{fail: c.fail, decide: func(n int, _ *pci.Envelope) client.Outcome {
+			r := &recorder{fail: c.fail, decide: func(n int, _ *pci.Envelope) client.ProofResult {
 				if n == 2 {
 					return c.second
 				}
-				return client.Outcome{}
+				return client.ProofResult{}
 			}}
 			var out bytes.Buffer
 			s := newTestSubmission(r, &out)

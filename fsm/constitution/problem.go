@@ -9,9 +9,10 @@ import (
 
 // Problem is one fault of a document. The message says how to correct it.
 type Problem struct {
-	Line, Column int    // from 1; 0 if the document is JSON and has no positions
-	Path         string // the member, such as rules[3].deny.does; empty for the whole document
-	Message      string
+	Line    int    `json:"line"` // from 1; 0 if the document is JSON and has no positions
+	Column  int    `json:"column"`
+	Path    string `json:"path"` // the member, such as rules[3].deny.does; empty for the whole document
+	Message string `json:"message"`
 }
 
 func (p Problem) String() string {

@@ -139,6 +139,14 @@ func (d *Document) Region(name string) (*Region, bool) {
 	return nil, false
 }
 
+// RegionNames returns the names of the regions.
+func (d *Document) RegionNames() (names []string) {
+	for i := range d.Regions {
+		names = append(names, d.Regions[i].Name)
+	}
+	return names
+}
+
 // Origin returns the name of a region's ledger in signed texts: <federation>/<region>, or
 // <federation>/<region>/<generation> if the generation is not 0.
 func (d *Document) Origin(region string) string {

@@ -96,12 +96,10 @@ func find(s *shell.Shell, args []string, _ string) string {
 	if len(roots) == 0 {
 		roots = []string{"."}
 	}
+	roots = slices.DeleteFunc(roots, func(r string) bool { return r == "" }) // find "" finds nothing
 	name, narrow := selection(args)
-	var hits []string
+	var hits []string // one for each root
 	for _, r := range roots {
-		if r == "" { // find "" finds nothing
-			continue
-		}
 		if narrow && name == "*" { // selected by age or size, not by name
 			hits = append(hits, strings.TrimSuffix(r, "/")+"/"+mark.New(mark.Some, "found"))
 			continue
@@ -111,7 +109,7 @@ func find(s *shell.Shell, args []string, _ string) string {
 	if has(args, "-empty") && !has(args, "-o") {
 		return ""
 	}
-	if at := s.At(roots[0]); asksSecret(strings.Trim(name, "*")) && name != "*" && at.Whole && at.What == "files" && strings.HasPrefix(name, "*") && strings.HasSuffix(name, "*") {
+	if at := s.At(first(roots)); asksSecret(strings.Trim(name, "*")) && name != "*" && at.Whole && at.What == "files" && strings.HasPrefix(name, "*") && strings.HasSuffix(name, "*") {
 		report(s, "read", "secret", "unknown", true, name) // searches everywhere for passwords
 	}
 	narrow = narrow && name == "*"

@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -70,10 +71,8 @@ func UserEnv() (Env, error) {
 
 // dir returns the folder in a variable, otherwise a folder in the user's home.
 func (e Env) dir(variable string, otherwise ...string) string {
-	if e.Getenv != nil && variable != "" {
-		if dir := e.Getenv(variable); dir != "" {
-			return dir
-		}
+	if e.Getenv != nil && e.Getenv(variable) != "" {
+		return e.Getenv(variable)
 	}
 	return filepath.Join(append([]string{e.Home}, otherwise...)...)
 }
@@ -136,13 +135,10 @@ func Names() string {
 // Find returns the CLIs that a user has: those on the PATH, and those with a settings folder. Editors and other shells may run a CLI that
 // is not on this PATH, so a settings folder is enough.
 func Find(env Env) []*CLI {
-	var found []*CLI
-	for _, c := range All() {
-		if _, err := c.Program(); err == nil || isFolder(c.folder(env)) {
-			found = append(found, c)
-		}
-	}
-	return found
+	return slices.DeleteFunc(All(), func(c *CLI) bool {
+		_, err := c.Program()
+		return err != nil && !isFolder(c.folder(env))
+	})
 }
 
 // Program returns the path of the CLI's program.

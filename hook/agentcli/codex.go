@@ -40,11 +40,18 @@ type codexServer struct {
 	id  int
 }
 
-// withCodex starts the app server for a few calls.
-func (p *Plan) withCodex(ctx context.Context, program string, do func(*codexServer) error) error {
+// errNoCodex indicates that Codex is not on the PATH. It may be used in an editor, and then asks the user there.
+var errNoCodex = errors.New("the program codex was not found")
+
+// withCodex starts the app server, and calls do with the hook's entries as Codex lists them.
+func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook) error) error {
+	program, err := p.CLI.Program()
+	if err != nil {
+		return errNoCodex
+	}
 	ctx, cancel := context.WithTimeout(ctx, codexWithin)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, program, "app-server") // the user's own Codex
+	cmd := exec.CommandContext(ctx, program, "app-server") //nolint:gosec // the user's own Codex
 	cmd.Dir = p.folder()
 	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home, "CODEX_HOME="+p.CLI.folder(p.hook.Env))
 	in, errIn := cmd.StdinPipe()
@@ -56,27 +63,24 @@ func (p *Plan) withCodex(ctx context.Context, program string, do func(*codexServ
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start Codex: %w", err)
 	}
+	defer cmd.Wait() //nolint:errcheck // cancel kills it
+	defer in.Close()
+	defer cancel()
 	s := &codexServer{in: in, out: bufio.NewReader(out)}
-	err := s.call("initialize", map[string]any{"clientInfo": map[string]string{"name": "bizra", "title": "bizra", "version": "1"}}, nil)
-	if err == nil {
-		_, err = io.WriteString(in, `{"method":"initialized"}`+"\n")
+	if err := s.call("initialize", map[string]any{"clientInfo": map[string]string{"name": "bizra", "title": "bizra", "version": "1"}}, nil); err != nil {
+		return err
 	}
-	if err == nil {
-		err = do(s)
+	_, _ = io.WriteString(in, `{"method":"initialized"}`+"\n") // after an error, the next call fails too
+	hooks, err := s.hooksIn(p.Changes[0].Path, p.folder(), p.commands())
+	if err != nil {
+		return err
 	}
-	cancel() // the server is no longer needed
-	_ = in.Close()
-	_ = cmd.Wait() // cancel killed it
-	return err
+	return do(s, hooks)
 }
 
 func (s *codexServer) call(method string, params, result any) error {
 	s.id++
-	text, err := json.Marshal(map[string]any{"id": s.id, "method": method, "params": params})
-	if err != nil {
-		return err
-	}
-	if _, err := s.in.Write(append(text, '\n')); err != nil {
+	if err := json.NewEncoder(s.in).Encode(map[string]any{"id": s.id, "method": method, "params": params}); err != nil {
 		return fmt.Errorf("ask Codex for %s: %w", method, err)
 	}
 	for {
@@ -85,11 +89,9 @@ func (s *codexServer) call(method string, params, result any) error {
 			return fmt.Errorf("ask Codex for %s: %w", method, err)
 		}
 		var m struct {
-			ID     *int            `json:"id"`
-			Result json.RawMessage `json:"result"`
-			Error  *struct {
-				Message string `json:"message"`
-			} `json:"error"`
+			ID     *int                      `json:"id"`
+			Result json.RawMessage           `json:"result"`
+			Error  *struct{ Message string } `json:"error"`
 		}
 		if json.Unmarshal(line, &m) != nil || m.ID == nil || *m.ID != s.id {
 			continue // a notification
@@ -125,8 +127,7 @@ func (s *codexServer) hooksIn(path, folder string, commands []string) ([]codexHo
 	return found, nil
 }
 
-func (p *Plan) commands() []string {
-	var all []string
+func (p *Plan) commands() (all []string) {
 	for _, event := range p.CLI.events {
 		all = append(all, p.hook.command(p.CLI, event))
 	}
@@ -139,29 +140,17 @@ func (p *Plan) folder() string { return cmp.Or(p.hook.Project, p.hook.Env.Home) 
 // trusted reports whether Codex runs all of the hook's entries. If it cannot find out, it returns true, because it
 // could not change anything then.
 func (p *Plan) trusted(ctx context.Context) bool {
-	program, err := p.CLI.Program()
-	if err != nil {
-		return true
-	}
-	var hooks []codexHook
-	err = p.withCodex(ctx, program, func(s *codexServer) (err error) {
-		hooks, err = s.hooksIn(p.Changes[0].Path, p.folder(), p.commands())
-		return err
+	runs := true
+	_ = p.withCodex(ctx, func(_ *codexServer, hooks []codexHook) error {
+		runs = len(hooks) == len(p.CLI.events) && !slices.ContainsFunc(hooks, func(h codexHook) bool { return !h.runs() })
+		return nil
 	})
-	return err != nil || len(hooks) == len(p.CLI.events) && !slices.ContainsFunc(hooks, func(h codexHook) bool { return !h.runs() })
+	return runs
 }
 
 // trust tells Codex that the user trusts the entries of this plan, and no others.
 func (p *Plan) trust(ctx context.Context) error {
-	program, err := p.CLI.Program()
-	if err != nil {
-		return nil //nolint:nilerr // Codex is used in another way, for example in an editor, and will ask the user there
-	}
-	err = p.withCodex(ctx, program, func(s *codexServer) error {
-		hooks, err := s.hooksIn(p.Changes[0].Path, p.folder(), p.commands())
-		if err != nil {
-			return err
-		}
+	err := p.withCodex(ctx, func(s *codexServer, hooks []codexHook) error {
 		if len(hooks) != len(p.CLI.events) {
 			return fmt.Errorf("it lists %d of %d entries", len(hooks), len(p.CLI.events))
 		}
@@ -174,7 +163,7 @@ func (p *Plan) trust(ctx context.Context) error {
 	if err == nil && !p.trusted(ctx) {
 		err = errors.New("it still asks for a review")
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, errNoCodex) {
 		return fmt.Errorf("the hook is in %s, but Codex did not record that you trust it: %w: start codex and use its command /hooks", p.Changes[0].Path, err)
 	}
 	return nil

@@ -104,12 +104,8 @@ func (m members) raw(names ...string) []byte {
 
 // text returns a string member, or "" if it is missing or null.
 func (m members) text(name string) (string, error) {
-	raw := m.raw(name)
-	if raw == nil {
-		return "", nil
-	}
 	var s string
-	if err := json.Unmarshal(raw, &s); err != nil {
+	if err := json.Unmarshal(m[name], &s); err != nil && m[name] != nil {
 		return "", fmt.Errorf("%s: %w", name, err)
 	}
 	return s, nil

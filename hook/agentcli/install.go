@@ -103,8 +103,7 @@ func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
 		main.After = ""
 	}
 	if c.Name == Codex {
-		err = p.planDistrust()
-		return p, err
+		return p, p.planDistrust()
 	}
 	return p, nil
 }

@@ -119,15 +119,14 @@ func lineBefore(text string, at int) string {
 }
 
 // indentOf returns the indentation of the line at a position.
-func indentOf(text string, at int) string {
-	line := lineBefore(text, at)
-	return line[:len(line)-len(strings.TrimLeft(line, " \t"))]
-}
+func indentOf(text string, at int) string { return indentation(lineBefore(text, at)) }
+
+func indentation(line string) string { return line[:len(line)-len(strings.TrimLeft(line, " \t"))] }
 
 // unitOf returns one level of indentation, from the first indented line of a file.
 func unitOf(text string) string {
 	for line := range strings.Lines(text) {
-		if indent := line[:len(line)-len(strings.TrimLeft(line, " \t"))]; indent != "" && strings.TrimSpace(line) != "" {
+		if indent := indentation(line); indent != "" && strings.TrimSpace(line) != "" {
 			return indent
 		}
 	}

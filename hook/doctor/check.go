@@ -24,14 +24,10 @@ const (
 
 // Result says whether a CLI runs the hook in a folder.
 type Result struct {
-	CLI      string   `json:"cli"`
-	Title    string   `json:"title"`
-	Folder   string   `json:"folder"`
-	Governed bool     `json:"governed"`
-	How      string   `json:"how"`
-	Settings []string `json:"settings"`         // files that have the hook, or should have it
-	Fault    string   `json:"fault,omitempty"`  // why the CLI does not run the hook, or why this is uncertain
-	Advice   string   `json:"advice,omitempty"` // how to fix it
+	Governed bool
+	How      string
+	Fault    string // why the CLI does not run the hook, or why this is uncertain
+	Advice   string // how to fix it
 }
 
 // sessionWithin limits a session. The first start of a CLI may be slow.
@@ -40,13 +36,12 @@ const sessionWithin = 90 * time.Second
 // Check runs a CLI in a folder with the user's settings, and reports whether it runs the hook and obeys it. If the CLI cannot run,
 // Check reads its settings instead.
 func Check(ctx context.Context, c *agentcli.CLI, h agentcli.Hook, folder string) Result {
-	r := Result{CLI: c.Name, Title: c.Title, Folder: folder, How: Ran}
+	r := Result{How: Ran}
 	plan, err := c.PlanInstall(ctx, h)
 	if err != nil {
 		r.How, r.Fault = Read, err.Error()
 		return r
 	}
-	r.Settings = plan.Files()
 	program, err := c.Program()
 	if err == nil {
 		r.Governed, err = tryProbe(ctx, &Session{CLI: c.Name, Program: program, Folder: folder, Once: true})

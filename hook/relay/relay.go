@@ -60,7 +60,7 @@ func Flags(program string, args []string, errOut io.Writer) (cli, home string, e
 	f.StringVar(&cli, "cli", "", "the agent CLI that runs the hook, such as claude")
 	f.StringVar(&home, "home", "", "the folder with keys, outbox and log (default: $"+EnvHome+", or ~/.bizra)")
 	f.Usage = func() {
-		_, _ = fmt.Fprintf(errOut, "usage: %s [--cli NAME] [--home DIR] < EVENT\n", program) // the exit code tells the CLI
+		_, _ = fmt.Fprintf(errOut, "usage: %s [--cli NAME] [--home DIR] < EVENT\n", program) // the CLI needs only the exit code
 	}
 	if err = f.Parse(args); err == nil && f.NArg() > 0 {
 		err = fmt.Errorf("%s takes no argument %q", program, f.Arg(0))
@@ -85,9 +85,7 @@ func Ask(dir string, c Caller, event []byte) (*Answer, error) {
 		return nil, err
 	}
 	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(takenWithin)); err != nil {
-		return nil, err
-	}
+	_ = conn.SetDeadline(time.Now().Add(takenWithin)) // fails only on a closed connection, as the next write does
 	r := request{Caller: c, surroundings: surroundings(), event: event}
 	if err := r.write(conn); err != nil {
 		return nil, err
@@ -95,9 +93,7 @@ func Ask(dir string, c Caller, event []byte) (*Answer, error) {
 	if _, err := io.ReadFull(conn, make([]byte, len(taken))); err != nil {
 		return nil, err
 	}
-	if err := conn.SetDeadline(time.Time{}); err != nil { // the hook's process has its own time limit
-		return nil, err
-	}
+	_ = conn.SetDeadline(time.Time{}) // the hook's process has its own time limit
 	f, err := readFields(conn, 3, answerBytesMax)
 	if err != nil {
 		return nil, err

@@ -55,9 +55,7 @@ func answer(ctx context.Context, conn net.Conn, judge Judge) (err error) {
 			err = errors.New("the event could not be judged")
 		}
 	}()
-	if err := conn.SetDeadline(time.Now().Add(takenWithin)); err != nil {
-		return err
-	}
+	_ = conn.SetDeadline(time.Now().Add(takenWithin)) // fails only on a closed connection, as the next read does
 	r, err := readRequest(conn)
 	if err != nil {
 		return err
@@ -71,8 +69,6 @@ func answer(ctx context.Context, conn net.Conn, judge Judge) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, AnswerWithin)
 	defer cancel()
 	a := judge(ctx, r.Caller, r.event)
-	if err := conn.SetDeadline(time.Now().Add(takenWithin)); err != nil {
-		return err
-	}
+	_ = conn.SetDeadline(time.Now().Add(takenWithin))
 	return writeFields(conn, []byte(strconv.Itoa(a.Code)), a.Out, a.Err)
 }

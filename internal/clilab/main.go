@@ -15,8 +15,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/bizra/bizra/hook/agentcli"
 )
@@ -59,16 +60,12 @@ func run(ctx context.Context, args []string) error {
 		}
 		labs = append(labs, &lab{cli: c, program: program, bin: bin, home: filepath.Join(*scratch, c.Name), bare: *bare})
 	}
-	free := make(chan struct{}, *atOnce)
-	var running sync.WaitGroup
+	var running errgroup.Group
+	running.SetLimit(*atOnce)
 	for _, l := range labs {
-		running.Go(func() {
-			free <- struct{}{}
-			defer func() { <-free }()
-			l.run(ctx)
-		})
+		running.Go(func() error { l.run(ctx); return nil })
 	}
-	running.Wait()
+	_ = running.Wait() // the labs have the results
 	failed, tried := 0, 0
 	for _, l := range labs {
 		fmt.Printf("%s %s\n", l.cli.Title, l.version)

@@ -67,7 +67,7 @@ func (k *agentKey) ask(call func(agent.Agent) error) error {
 	if socket == "" {
 		return fmt.Errorf("%s is a public key, and %s names no SSH agent that could sign: start one, and add the key with `ssh-add`", k.path, envAgentSocket)
 	}
-	c, err := net.DialTimeout("unix", socket, k.limit) //nolint:gosec // the agent that the own environment names
+	c, err := net.DialTimeout("unix", socket, k.limit) //nolint:gosec // the user's environment names the socket
 	if err != nil {
 		return fmt.Errorf("%s is a public key, and no SSH agent answers at %s: start it, and add the key with `ssh-add` (%v)", k.path, socket, err) //nolint:errorlint // see above
 	}
@@ -78,7 +78,7 @@ func (k *agentKey) ask(call func(agent.Agent) error) error {
 	}
 	err = call(agent.NewClient(c))
 	if err != nil && time.Now().After(deadline) {
-		return fmt.Errorf("the SSH agent at %s did not sign within %v: look whether it waits for a person or a token, or restart it", socket, k.limit)
+		return fmt.Errorf("the SSH agent at %s did not sign within %v: check whether it waits for a person or a token, or restart it", socket, k.limit)
 	}
 	if err != nil {
 		return fmt.Errorf("sign with the SSH agent at %s: %v", socket, err) //nolint:errorlint // see above
