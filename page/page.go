@@ -225,7 +225,7 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, v view) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Vary", "Accept, Cookie")
 	w.WriteHeader(status)
-	_, _ = w.Write(text) //nolint:gosec // html/template has escaped it; an error means that the browser has disconnected
+	_, _ = w.Write(text) // an error means that the browser has disconnected
 }
 
 // render returns the page. If the view fails, it returns a page with the error.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -142,7 +143,7 @@ func checkFolders(cmd *cobra.Command, folders []string) ([]finding, error) {
 	}
 	checks.Wait()
 	if len(names) == 0 && home.hasRegion() {
-		findings = append(findings, checkLog(ctx, records))
+		return slices.Concat(findings, []finding{checkLog(ctx, records)}), nil
 	}
 	return findings, nil
 }

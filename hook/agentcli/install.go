@@ -103,7 +103,8 @@ func (c *CLI) PlanUninstall(h Hook) (*Plan, error) {
 		main.After = ""
 	}
 	if c.Name == Codex {
-		return p, p.planDistrust()
+		err = p.planDistrust()
+		return p, err
 	}
 	return p, nil
 }
