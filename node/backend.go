@@ -126,7 +126,8 @@ func (n *Node) NotReady() string {
 	}
 	r := n.region.Load()
 	if r == nil {
-		if m := n.member.Load(); m == nil || !m.follower.Status().Following {
+		m := n.member.Load()
+		if m == nil || !m.follower.Status().Following {
 			if err := n.checkInvitation(); err != nil {
 				return "the region refuses this member: " + err.Error() +
 					". Ask an operator for a new invitation (`bizra federation invite --node-key`), save it as " + FileInvitation + " in the node's home and start the node again"
@@ -135,6 +136,9 @@ func (n *Node) NotReady() string {
 		}
 		if n.ledgerSize() == 0 {
 			return noLedgerYet
+		}
+		if s := m.follower.Status(); !s.CaughtUp {
+			return fmt.Sprintf("this member is still applying earlier entries of its region: it has %d of %d", s.Size, s.Size+s.LagEntries)
 		}
 		return ""
 	}

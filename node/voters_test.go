@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -78,8 +79,8 @@ func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 	}
 }
 
-// TestAVoterIsReadyWhenItIsUpToDate restarts a voter that is far behind. Rolling restarts depend on this.
-func TestAVoterIsReadyWhenItIsUpToDate(t *testing.T) {
+// TestANodeIsReadyWhenItIsUpToDate starts a voter and a member that are far behind. Rolling restarts and autoscalers depend on this.
+func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 	fed := testfed.New(1, 3)
 	var nodes []*Node
 	for i := range 3 {
@@ -111,17 +112,40 @@ func TestAVoterIsReadyWhenItIsUpToDate(t *testing.T) {
 		}
 	}
 	nodes[2] = startNode(t, home)
+	nodes = append(nodes, startNode(t, memberHome(t, fed), nodes[0].Addresses()...))
 	defer func() {
 		for _, n := range nodes {
 			closeNode(t, n)
 		}
 	}()
-	if !check.Within(time.Minute, func() bool { return nodes[2].NotReady() == "" }) {
-		t.Fatalf("it is not ready: %s", nodes[2].NotReady())
+	var waits sync.WaitGroup
+	for _, n := range nodes[2:] {
+		waits.Go(func() {
+			if !check.Within(time.Minute, func() bool { return n.NotReady() == "" }) {
+				t.Errorf("%s is not ready: %s", n.home.Identity.Name, n.NotReady())
+			} else if size := n.ledgerSize(); size <= batches*batch {
+				t.Errorf("%s is ready with %d entries, of more than %d", n.home.Identity.Name, size, batches*batch)
+			}
+		})
 	}
-	if size := nodes[2].ledgerSize(); size <= batches*batch {
-		t.Errorf("it is ready with %d entries, of more than %d", size, batches*batch)
+	waits.Wait()
+}
+
+// memberHome returns the home of a new member of region a.
+func memberHome(t *testing.T, fed *testfed.Federation) string {
+	t.Helper()
+	dir, key := t.TempDir(), testfed.Key("member")
+	inv, err1 := p2p.SignInvitation(p2p.Invitation{Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
+		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, fed.Operators["a"])
+	identity, err2 := json.Marshal(Identity{Version: homeVersion, Name: "member", Region: "a", Role: RoleMember})
+	err := errors.Join(err1, err2, key.Save(filepath.Join(dir, FileNodeKey)))
+	for name, text := range map[string][]byte{FileNode: identity, FileDocument: fed.Document.Canonical(), FileInvitation: inv.Canonical()} {
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), text, 0o600))
 	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
 }
 
 // TestAVoterThatWasRemovedSaysSo: the region no longer sends anything to a removed voter, although the network works.

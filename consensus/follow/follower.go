@@ -110,9 +110,8 @@ type Follower struct {
 
 	mu      sync.Mutex // guards the fields below
 	status  Status
-	tipAt   time.Time     // when the replica last had everything that its peer had
-	tipAge  time.Duration // how old that peer was then
-	everTip bool
+	tipAt   time.Time            // when the replica last had everything that its peer had
+	tipAge  time.Duration        // how old that peer was then
 	sources map[peer.ID]struct{} // non-voters that sent entries which no voter has confirmed yet
 }
 

@@ -13,6 +13,7 @@ type Status struct {
 	Peer       peer.ID // the current peer, or ""
 	Votes      bool    // it is a voter of this region, so its entries' signatures are not verified
 	Following  bool    // it has answered
+	CaughtUp   bool    // since New, the replica has had all entries of a peer at least once
 	Size       int64   // entries of the replica
 	Seals      int64
 	LagEntries int64         // entries that the peer has and the replica lacks
@@ -43,7 +44,7 @@ func (f *Follower) Age() time.Duration {
 
 // The caller holds mu.
 func (f *Follower) age() time.Duration {
-	if !f.everTip {
+	if !f.status.CaughtUp {
 		return ageUnknown
 	}
 	return clampAge(time.Since(f.tipAt) + f.tipAge)
@@ -80,7 +81,7 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 	}
 	// An older peer doesn't make the replica older.
 	age := time.Duration(fr.AgeMillis) * time.Millisecond
-	if now := time.Since(received); !f.everTip || age+now < time.Since(f.tipAt)+f.tipAge {
-		f.everTip, f.tipAt, f.tipAge = true, received, age
+	if now := time.Since(received); !f.status.CaughtUp || age+now < time.Since(f.tipAt)+f.tipAge {
+		f.status.CaughtUp, f.tipAt, f.tipAge = true, received, age
 	}
 }
