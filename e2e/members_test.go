@@ -101,7 +101,11 @@ func TestRegionFindsAPartner(t *testing.T) {
 	a.MustBizra("federation", "amend", second, "--remove-region", "b", "--out", third)
 	approve(t, a, third, operatorOf(a), b)
 	awaitVersion(t, a.Voters[0], 3)
-	awaitFinality(t, agent, workload.OpenStep("a", "alone"), Patience, nil)
+	ctx, cancel := context.WithTimeout(t.Context(), Patience)
+	defer cancel()
+	if _, err := agent.Client.Bundle(ctx, mustAck(t, agent, workload.OpenStep("a", "alone")).Receipt.Digest, true); err != nil {
+		t.Errorf("alone again, the region certifies nothing: %v", err)
+	}
 }
 
 // TestRegionLeavesWhileAnotherIsDown: of five regions, one is down permanently, and another one leaves. The other three
