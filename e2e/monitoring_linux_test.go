@@ -25,6 +25,11 @@ import (
 // TestMonitoring runs the queries in deploy/monitoring on a real Prometheus that scrapes two regions. Then it kills voters
 // until a region has no leader. `make monitoring` runs it.
 func TestMonitoring(t *testing.T) {
+	// On a fresh machine, compiling takes longer than the test waits for data.
+	checker := filepath.Join(t.TempDir(), "check")
+	if out, err := exec.CommandContext(t.Context(), "go", "-C", "../deploy/monitoring", "build", "-o", checker, ".").CombinedOutput(); err != nil {
+		t.Fatalf("build deploy/monitoring: %v\n%s", err, out)
+	}
 	regions := FoundFederation(t, Options{Name: "watched",
 		Federation: []string{"--market-supply", "1000000", "--market-resource", "gpu=64@2.5"}}, "a", "b")
 	server := startPrometheus(t, regions)
@@ -43,7 +48,7 @@ func TestMonitoring(t *testing.T) {
 	var report []byte
 	await("every panel has data", Patience, func() bool {
 		var err error
-		report, err = exec.CommandContext(t.Context(), "go", "-C", "../deploy/monitoring", "run", ".", "--check", string(server)).CombinedOutput()
+		report, err = exec.CommandContext(t.Context(), checker, "--check", string(server)).CombinedOutput()
 		t.Logf("%s", report)
 		return err == nil
 	})
