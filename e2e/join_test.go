@@ -30,10 +30,7 @@ func deadAddress(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	id, err := p2p.PeerID(federation.Key(key.Public()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	id := p2p.PeerID(federation.Key(key.Public()))
 	return fmt.Sprintf("/ip4/127.0.0.1/tcp/%d/p2p/%s", l.Addr().(*net.TCPAddr).Port, id)
 }
 

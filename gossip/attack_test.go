@@ -220,7 +220,7 @@ func TestAttacks(t *testing.T) {
 					if err := r.victim.router.Publish(certificates, []byte(payload)); err != nil {
 						t.Fatal(err)
 					}
-					ids = append(ids, messageID(r.message(certificates, 0, payload)))
+					ids = append(ids, MessageID(r.message(certificates, 0, payload)))
 				}
 				testnet.Pass(100 * time.Millisecond)
 				r.mu.Lock()

@@ -1,14 +1,13 @@
 package gossip
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"runtime"
 	"time"
 
 	pubsub "github.com/libp2p/go-libp2p-pubsub"
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm/federation"
@@ -106,7 +105,6 @@ type Validation struct {
 type Message struct {
 	Topic    Topic
 	Payload  []byte // read-only
-	From     peer.ID
 	Received time.Time
 }
 
@@ -145,9 +143,7 @@ func (c Config) withDefaults() Config {
 	if c.Share == nil {
 		c.Share = func(_ string, data []byte) []byte { return data }
 	}
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.heartbeat == 0 {
 		c.heartbeat = memberHeartbeat
 		if c.Voter {
@@ -155,13 +151,6 @@ func (c Config) withDefaults() Config {
 		}
 	}
 	return c
-}
-
-func (c Config) validate() error {
-	if c.Federation == "" || c.Regions < 1 {
-		return errors.New("gossip: set Federation and Regions to the name and the number of regions in the federation document")
-	}
-	return nil
 }
 
 func (c *Config) meshDegree() int {

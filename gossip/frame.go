@@ -36,10 +36,10 @@ func unframe(data []byte) (payload []byte, err error) {
 	return data[frameHeaderBytes:], nil
 }
 
-// messageID returns the hash of a message's topic and payload, followed by the message's header. The topic is included
-// because GossipSub drops IDs that it knows: a peer could otherwise suppress a message by first sending it on a topic where
-// it is invalid.
-func messageID(m *pb.Message) string {
+// MessageID returns the ID by which routers offer and request a message: the hash of its topic and payload, followed by its header.
+// The topic is included because GossipSub drops IDs that it knows. A peer could otherwise suppress a message by first sending it on
+// a topic where it is invalid.
+func MessageID(m *pb.Message) string {
 	data := m.GetData()
 	header := data[:min(len(data), frameHeaderBytes)]
 	sum := contentHash(m.GetTopic(), data[len(header):])
@@ -59,6 +59,3 @@ func Wire(federation string, t Topic, attempt uint8, payload []byte) *pb.Message
 	name := t.name(federation)
 	return &pb.Message{Topic: &name, Data: frame(attempt, payload)}
 }
-
-// WireID returns the ID by which routers offer and request a message.
-func WireID(m *pb.Message) string { return messageID(m) }

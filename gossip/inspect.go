@@ -3,6 +3,7 @@ package gossip
 import (
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -184,11 +185,8 @@ func (f subscriptionFilter) FilterIncomingSubscriptions(from peer.ID, subs []*pb
 		return may
 	})
 	f.r.streams.refused(from, refused)
-	for _, s := range kept {
-		if s.GetSubscribe() {
-			f.r.missed.Add(1)
-			break
-		}
+	if slices.ContainsFunc(kept, (*pb.RPC_SubOpts).GetSubscribe) {
+		f.r.missed.Add(1)
 	}
 	return kept, nil
 }

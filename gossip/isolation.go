@@ -4,7 +4,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -89,15 +88,11 @@ func (r *Router) LocalOnly() LocalStatus {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	st := LocalStatus{Local: i.local, Since: i.since}
-	known := make(map[string]int)
-	maps.Copy(known, i.links)
-	for region := range i.seen {
-		known[region] += 0
+	regions := slices.AppendSeq(slices.Collect(maps.Keys(i.links)), maps.Keys(i.seen))
+	slices.Sort(regions)
+	for _, region := range slices.Compact(regions) {
+		st.Regions = append(st.Regions, RegionHeard{Region: region, Heard: i.seen[region], Connected: i.links[region]})
 	}
-	for region, connected := range known {
-		st.Regions = append(st.Regions, RegionHeard{Region: region, Heard: i.seen[region], Connected: connected})
-	}
-	slices.SortFunc(st.Regions, func(a, b RegionHeard) int { return strings.Compare(a.Region, b.Region) })
 	return st
 }
 

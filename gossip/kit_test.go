@@ -232,10 +232,7 @@ func (r *rogue) read(s network.Stream) {
 
 func (r *rogue) send(rpc *pb.RPC) {
 	r.t.Helper()
-	write, err := rpcwire.Encode(rpc)
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	write := rpcwire.Encode(rpc)
 	_ = r.stream.SetWriteDeadline(time.Now().Add(time.Minute))
 	if _, err := r.stream.Write(write); err != nil {
 		r.t.Fatalf("the attack was cut off: %v", err)

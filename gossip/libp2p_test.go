@@ -31,10 +31,7 @@ func TestOverRealHosts(t *testing.T) {
 						t.Fatal(err)
 					}
 					t.Cleanup(func() { _ = h.Close() })
-					access, err := p2p.NewAccess(p2p.AccessConfig{Region: region, Logger: testnet.Quiet()})
-					if err != nil {
-						t.Fatal(err)
-					}
+					access := p2p.NewAccess(p2p.AccessConfig{Region: region, Logger: testnet.Quiet()})
 					if err := access.SetDocument(fed.Document); err != nil {
 						t.Fatal(err)
 					}

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -78,14 +79,12 @@ func (r *Router) updateTopics() {
 // resetTrespassers resets the streams of peers that subscribe to a topic which they may no longer receive.
 func (r *Router) resetTrespassers() {
 	r.topics.mu.Lock()
-	restricted := make(map[Topic]*joinedTopic, len(r.topics.joined))
-	for t, j := range r.topics.joined {
-		if t.Kind == Checkpoints || t.Kind.rule().perRegion {
-			restricted[t] = j
-		}
-	}
+	joined := maps.Clone(r.topics.joined)
 	r.topics.mu.Unlock()
-	for t, j := range restricted {
+	for t, j := range joined {
+		if t.Kind != Checkpoints && !t.Kind.rule().perRegion {
+			continue
+		}
 		for _, p := range j.topic.ListPeers() {
 			if !r.affiliation(p).maySubscribe(t) {
 				r.resetStreams(p)

@@ -15,7 +15,6 @@ import (
 
 // metrics holds the router's counters. Gauges are computed when they are read.
 type metrics struct {
-	*instrument.Set
 	results    *prometheus.CounterVec // kind, verdict
 	published  *prometheus.CounterVec // kind
 	repeated   *prometheus.CounterVec // kind
@@ -34,7 +33,6 @@ func newMetrics(r *Router) *metrics {
 	s := instrument.New(r.cfg.Metrics, "bizra_gossip", nil)
 	r.gauges(s)
 	m := &metrics{
-		Set:        s,
 		results:    s.Counters("messages_total", "Distinct messages received, by kind of topic and verdict. The verdict known is for a payload that was judged before.", "kind", "verdict"),
 		published:  s.Counters("published_total", "Messages that this node published, including repetitions.", "kind"),
 		repeated:   s.Counters("reannounced_total", "Messages that this node repeated.", "kind"),
@@ -59,12 +57,7 @@ func (r *Router) gauges(s *instrument.Set) {
 	s.GaugeFunc("outbox_bytes", "The size of their payloads.", func() float64 { _, n, _ := r.outbox.size(); return float64(n) })
 	s.GaugeFunc("outbox_evicted", "Announcements removed early because the outbox was full.", func() float64 { _, _, n := r.outbox.size(); return float64(n) })
 	s.GaugeFunc("deliver_queue", "Accepted messages that wait for their handler.", func() float64 { return float64(r.deliveries.size()) })
-	s.GaugeFunc("local_only", "1 while no messages arrive from other regions.", func() float64 {
-		if r.LocalOnly().Local {
-			return 1
-		}
-		return 0
-	})
+	s.Flag("local_only", "1 while no messages arrive from other regions.", func() bool { return r.LocalOnly().Local })
 	s.GaugeFuncs("peers_restrained", "Peers that the circuit breaker restrains, by state.", "state", []string{"muted", "probation"},
 		func(i int) float64 { return float64(r.countRestrained()[i]) })
 	s.GaugeFuncs("peers_by_score", "Peers by the lowest threshold that their score is below.", "level",

@@ -20,7 +20,7 @@ type resultCache struct {
 	newerSince time.Time
 }
 
-// payloadKey is the start of the hash in a [messageID]. It is the same for every attempt.
+// payloadKey is the start of the hash in a [MessageID]. It is the same for every attempt.
 type payloadKey [16]byte
 
 func payloadKeyOf(messageID string) payloadKey {

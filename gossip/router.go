@@ -38,7 +38,6 @@ type Router struct {
 	access   *p2p.Access
 	pubsub   *pubsub.PubSub
 	server   *p2p.Server
-	serveErr error // set if the server could not start in New
 	emitter  event.Emitter
 	metrics  *metrics
 	handlers [kinds]Handler // set before Start
@@ -87,9 +86,6 @@ type joinedTopic struct {
 // New creates a router on a host. Set its handlers with [Router.Handle], then call [Router.Start].
 func New(h host.Host, access *p2p.Access, cfg Config) (*Router, error) {
 	cfg = cfg.withDefaults()
-	if err := cfg.validate(); err != nil {
-		return nil, err
-	}
 	ctx, cancel := context.WithCancel(context.Background())
 	now := time.Now()
 	r := &Router{cfg: cfg, host: h, access: access, ctx: ctx, cancel: cancel,
@@ -102,9 +98,6 @@ func New(h host.Host, access *p2p.Access, cfg Config) (*Router, error) {
 	r.certificates.topic = Topic{Kind: Certificates}.name(cfg.Federation)
 	if err := r.open(); err != nil {
 		cancel()
-		if r.metrics != nil {
-			r.metrics.Unregister()
-		}
 		if r.server != nil {
 			_ = r.server.Close()
 		}
@@ -119,10 +112,8 @@ func (r *Router) open() error {
 		return err
 	}
 	r.metrics = newMetrics(r) // GossipSub counts from its first message on
-	if r.pubsub, err = pubsub.NewGossipSub(r.ctx, gossipHost{r.host, r}, r.options()...); err != nil {
-		return err
-	}
-	return r.serveErr
+	r.pubsub, err = pubsub.NewGossipSub(r.ctx, gossipHost{r.host, r}, r.options()...)
+	return err
 }
 
 func (r *Router) options() []pubsub.Option {
@@ -135,7 +126,7 @@ func (r *Router) options() []pubsub.Option {
 		// Payloads are signed already.
 		pubsub.WithMessageSignaturePolicy(pubsub.StrictNoSign),
 		pubsub.WithNoAuthor(),
-		pubsub.WithMessageIdFn(messageID),
+		pubsub.WithMessageIdFn(MessageID),
 		pubsub.WithFloodPublish(true),
 		pubsub.WithPeerFilter(r.inMesh),
 		pubsub.WithSubscriptionFilter(subscriptionFilter{r}),
@@ -173,7 +164,6 @@ func (r *Router) Close() error {
 	r.maintenance.Stop()
 	r.repeating.Stop()
 	r.wg.Wait()
-	r.metrics.Unregister()
 	return errors.Join(err, r.emitter.Close())
 }
 
@@ -190,7 +180,7 @@ func (r *Router) publish(t Topic, attempt uint8, payload []byte) error {
 		return err
 	}
 	message := Wire(r.cfg.Federation, t, attempt, payload)
-	r.results.put(payloadKeyOf(messageID(message)), true, time.Now())
+	r.results.put(payloadKeyOf(MessageID(message)), true, time.Now())
 	if len(j.topic.ListPeers()) == 0 {
 		r.metrics.unheard.WithLabelValues(t.Kind.String()).Inc()
 	}
@@ -286,7 +276,7 @@ func (r *Router) validate(ctx context.Context, t Topic, from peer.ID, m *pubsub.
 		r.seenMessage(from, v.Origin, now)
 	}
 	// A message that finds the delivery queue full is relayed but not remembered, so that a repetition can still be delivered.
-	if v.Result == Reject || v.Result == Accept && r.enqueue(Message{Topic: t, Payload: payload, From: from, Received: now}) {
+	if v.Result == Reject || v.Result == Accept && r.enqueue(Message{Topic: t, Payload: payload, Received: now}) {
 		r.results.put(key, v.Result == Accept, now)
 	}
 	result := r.result(t, from, v)

@@ -330,14 +330,6 @@ func TestMessagesDroppedByAFullDeliveryQueueAreRepeated(t *testing.T) {
 	})
 }
 
-func TestConfigIsChecked(t *testing.T) {
-	for _, cfg := range []Config{{Regions: 1}, {Federation: "f"}} {
-		if err := cfg.withDefaults().validate(); err == nil {
-			t.Errorf("%+v was accepted", cfg)
-		}
-	}
-}
-
 func TestAClosedRouterLogsNothing(t *testing.T) {
 	bubble(t, 1, 3, 0, func(t *testing.T, w *world) {
 		var log bytes.Buffer // read only while nothing writes to it

@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -23,18 +22,13 @@ type gossipHost struct {
 }
 
 func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHandler) {
-	srv, err := p2p.ServeStream(h.Host, h.r.access, proto, p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, AdmitWithin: admitWithin},
+	h.r.server = p2p.ServeStream(h.Host, h.r.access, proto, p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, AdmitWithin: admitWithin},
 		func(ctx context.Context, from peer.ID, s network.Stream) error {
 			limited := &limitedStream{Stream: s, ctx: ctx, limit: rate.NewLimiter(peerBytesPerSecond, peerBytesBurst)}
 			defer h.r.streams.add(from)()
 			handle(limited)
 			return nil
 		})
-	if err != nil {
-		h.r.serveErr = fmt.Errorf("serve %s: %w", proto, err)
-		return
-	}
-	h.r.server = srv
 }
 
 // NewStream never dials. Package p2p decides which connections exist; otherwise GossipSub would reconnect to peers that p2p

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -48,13 +47,13 @@ func (n *Node) startAttest(r *region.Region) error {
 	name := func() string { return strings.TrimPrefix(n.Document().Origin(own), doc.Name+"/") }
 	d, err := drive.New(drive.Config{
 		Attest: attest.Config{Region: own, Document: doc, Views: attestViews{n}, Signer: &attest.Keys{Region: name, Open: n.signingKeys},
-			Open: n.cfg.Env.OpenStatement},
+			Open: n.cfg.Memo.OpenStatement},
 		SlowKeys: n.keysInAgent, Host: n.host, Access: n.access, Leading: r.IsLeader, LeaderCheckEvery: n.leaderCheckEvery(),
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := r.Attest(ctx, command)
 			return err
 		},
-		Publish: n.publish, OnCertificate: n.certificateReceived, OnAlarm: n.onAlarm, OnFailure: n.onAttestFailure, Wall: n.cfg.Env.Wall, Metrics: n.registry, Logger: n.log})
+		Publish: n.publish, OnCertificate: n.certificateReceived, OnAlarm: n.onAlarm, OnFailure: n.failUnlessClosing, Wall: n.cfg.Env.Wall, Metrics: n.registry, Logger: n.log})
 	if err != nil {
 		return err
 	}
@@ -74,17 +73,11 @@ func (n *Node) signingKeys(version int64) (log, cosign pci.Signer, err error) {
 		return nil, nil, attest.ErrUnsigned
 	}
 	// The log of a survivor can have seals and votes that the lost voters never committed. They may have signed different ones.
-	if needs, err := query(n, (*fsm.View).NeedsKeys); err != nil || needs {
+	if needs, err := fsm.Query(n.state, (*fsm.View).NeedsKeys); err != nil || needs {
 		return nil, nil, errors.Join(attest.ErrUnsigned, err)
 	}
 	keys, err := n.regionKeys()
 	return keys.Log, keys.Cosign, err
-}
-
-func (n *Node) onAttestFailure(err error) {
-	if n.ctx.Err() == nil {
-		n.fail(err)
-	}
 }
 
 func (n *Node) onAlarm(a attest.Alarm) {
@@ -143,17 +136,11 @@ func (s attestViews) Own(fn func(*fsm.View) error) error {
 }
 
 func (s attestViews) Copy(origin string, fn func(*fsm.View) error) error {
-	c := s.n.copies.Load()
-	if c == nil {
-		return nil
-	}
-	copied := c.Of(origin)
-	if copied == nil {
-		return nil
-	}
-	if err := copied.Read(fn); err != nil && !errors.Is(err, follow.ErrNoCopy) {
-		s.n.log.Error("the copy of another region's ledger cannot be read", "region", origin, "error", err)
-		copied.Suspect(err)
+	if c := s.n.copyOf(origin); c != nil {
+		if err := c.Read(fn); err != nil && !errors.Is(err, follow.ErrNoCopy) {
+			s.n.log.Error("the copy of another region's ledger cannot be read", "region", origin, "error", err)
+			c.Suspect(err)
+		}
 	}
 	return nil
 }
@@ -166,26 +153,33 @@ func (n *Node) certificateReceived(l attest.NewCertificate) {
 	}
 	if m := n.member.Load(); m != nil {
 		m.follower.Expect(l.Size)
-		if err := m.recordCertificate(); err != nil && n.ctx.Err() == nil {
-			n.fail(err)
+		if err := m.recordCertificate(); err != nil {
+			n.failUnlessClosing(err)
 		}
 	}
-	n.feed.Stir() // wakes requests that wait for finality
+	n.feed.Notify() // wakes requests that wait for finality
 }
 
 // restoreCertificate loads the newest certificate from the state. After a restart of a whole idle region, no other
 // node may have it.
-func (n *Node) restoreCertificate(o *sharedMachine) {
-	v, err := o.View()
-	if err == nil {
-		seal, note, err1 := newestCertificate(v)
-		if err = errors.Join(err1, v.Close()); err == nil && seal != nil {
+func (n *Node) restoreCertificate() {
+	err := n.Read(func(v *fsm.View) error {
+		seal, note, err := newestCertificate(v)
+		if err == nil && seal != nil {
 			n.certificates.add(attest.NewCertificate{Origin: n.home.Identity.Region, Size: seal.Size, Note: note})
 		}
-	}
+		return err
+	})
 	if err != nil {
 		n.log.Warn("the newest certificate in the state cannot be read", "error", err)
 	}
+}
+
+// of returns the newest known certificate of a region. Its size is 0 if there is none.
+func (a *certificateTable) of(region string) attest.NewCertificate {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.newest[region]
 }
 
 // certificateTable has the newest certificate of each region, and the regions with evidence against them. It is only
@@ -211,32 +205,12 @@ func (a *certificateTable) add(l attest.NewCertificate) bool {
 	return true
 }
 
-func (n *Node) ownCertificate() (attest.NewCertificate, bool) {
-	n.certificates.mu.Lock()
-	defer n.certificates.mu.Unlock()
-	l, ok := n.certificates.newest[n.home.Identity.Region]
-	return l, ok
-}
-
 // size returns the number of entries that the newest known certificate of a region covers.
-func (a *certificateTable) size(region string) int64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.newest[region].Size
-}
+func (a *certificateTable) size(region string) int64 { return a.of(region).Size }
 
 // checkpoint returns the checkpoint in the newest known certificate of a region, or nil.
 func (a *certificateTable) checkpoint(region string) *checkpoint.Checkpoint {
-	a.mu.Lock()
-	l, ok := a.newest[region]
-	a.mu.Unlock()
-	if !ok {
-		return nil
-	}
-	c, err := fsm.UnverifiedCheckpoint(l.Note)
-	if err != nil {
-		return nil // it was verified when it was received
-	}
+	c, _ := fsm.UnverifiedCheckpoint(a.of(region).Note) // it was verified when it was received
 	return c
 }
 
@@ -265,11 +239,8 @@ func (a *certificateTable) validate(st *attest.Statement) gossip.Validation {
 	case attest.KindEvidence:
 		v.Of = st.Origin
 	case attest.KindCertificate:
-		a.mu.Lock()
-		known, ok := a.newest[st.Origin]
-		a.mu.Unlock()
-		switch {
-		case !ok || known.Size < st.Checkpoint.Size:
+		switch known := a.of(st.Origin); {
+		case known.Size < st.Checkpoint.Size:
 		case bytes.HasPrefix(known.Note, append(st.Checkpoint.Body(), '\n')):
 			v.Result = gossip.Ignore
 		default:
@@ -311,43 +282,35 @@ type certificatesResponse struct {
 	Certificates [][]byte `cbor:"1,keyasint,omitempty"`
 }
 
-func (n *Node) serveCertificates() error {
+func (n *Node) serveCertificates() *p2p.Server {
 	limits := p2p.Limits{RequestBytesMax: certificatesRequestBytesMax, ResponseBytesMax: certificatesResponseBytesMax, ConcurrentMax: 16, PerPeerMax: 1,
 		PerPeerPerSecond: 1, PerPeerBurst: federation.RegionsMax/certificatesMax + 2}
-	srv, err := p2p.Serve(n.host, n.access, p2p.ProtocolCertificates, limits, func(_ context.Context, _ peer.ID, req *certificatesRequest) (*certificatesResponse, error) {
-		if req.Version != certificatesVersion {
-			return nil, &p2p.Fault{Code: "version", Detail: fmt.Sprintf("version %d of the certificates request is not supported: this node supports version %d", req.Version, certificatesVersion)}
-		}
-		if len(req.Have) > federation.RegionsMax {
-			return nil, &p2p.Fault{Code: "malformed", Detail: fmt.Sprintf("%d regions, a federation has at most %d", len(req.Have), federation.RegionsMax)}
-		}
-		return n.newerCertificates(req.Have), nil
-	})
-	if err != nil {
-		return err
-	}
-	n.onClose(srv.Close)
-	return nil
+	return p2p.Serve(n.host, n.access, p2p.ProtocolCertificates, limits, n.newerCertificates)
 }
 
-func (n *Node) newerCertificates(have []regionSize) *certificatesResponse {
-	size := make(map[string]int64, len(have))
-	for _, h := range have {
-		size[h.Region] = h.Size
+func (n *Node) newerCertificates(_ context.Context, _ peer.ID, req *certificatesRequest) (*certificatesResponse, error) {
+	if req.Version != certificatesVersion {
+		return nil, &p2p.Fault{Code: "version", Detail: fmt.Sprintf("version %d of the certificates request is not supported: this node supports version %d", req.Version, certificatesVersion)}
 	}
-	doc := n.Document()
-	n.certificates.mu.Lock()
-	defer n.certificates.mu.Unlock()
-	res := &certificatesResponse{}
-	for i := range doc.Regions {
-		newest, ok := n.certificates.newest[doc.Regions[i].Name]
-		c, err := fsm.UnverifiedCheckpoint(newest.Note)
-		if ok && err == nil && c.Document == doc.Version && newest.Size > size[newest.Origin] && len(res.Certificates) < certificatesMax {
+	if len(req.Have) > federation.RegionsMax {
+		return nil, &p2p.Fault{Code: "malformed", Detail: fmt.Sprintf("%d regions, a federation has at most %d", len(req.Have), federation.RegionsMax)}
+	}
+	have := make(map[string]int64, len(req.Have))
+	for _, h := range req.Have {
+		have[h.Region] = h.Size
+	}
+	doc, res := n.Document(), &certificatesResponse{}
+	for _, r := range doc.Regions {
+		newest := n.certificates.of(r.Name)
+		if newest.Size <= have[r.Name] || len(res.Certificates) == certificatesMax {
+			continue
+		}
+		if c, err := fsm.UnverifiedCheckpoint(newest.Note); err == nil && c.Document == doc.Version {
 			m := attest.Message{Kind: attest.KindCertificate, Document: doc.Version, Payload: newest.Note}
 			res.Certificates = append(res.Certificates, m.Encode())
 		}
 	}
-	return res
+	return res, nil
 }
 
 // pollCertificates requests certificates, and compares a member's ledger with the region's. It returns the delay
@@ -359,13 +322,13 @@ func (n *Node) pollCertificates() time.Duration {
 	if err := n.compareWithRegion(n.ctx); err != nil {
 		n.log.Debug("this member's ledger was not confirmed", "error", err)
 	}
-	return certificatesInterval*3/4 + periodic.Jitter(certificatesInterval/2)
+	return periodic.Vary(certificatesInterval)
 }
 
 // fetchCertificates gets newer certificates from a connected node of the region. It asks a different node each time,
 // because one may have none.
 func (n *Node) fetchCertificates() error {
-	peers := slices.DeleteFunc(n.peers.Region(), func(p peer.ID) bool { return n.host.Network().Connectedness(p) != network.Connected })
+	peers := slices.DeleteFunc(n.peers.Region(), func(p peer.ID) bool { return !n.connected(p) })
 	if len(peers) == 0 {
 		return nil // certificates do not justify a new connection
 	}
@@ -397,18 +360,16 @@ func (n *Node) fetchCertificates() error {
 
 func (n *Node) newCertificatesRequest() *certificatesRequest {
 	req := &certificatesRequest{Version: certificatesVersion}
-	n.certificates.mu.Lock()
-	defer n.certificates.mu.Unlock()
 	for _, r := range n.Document().Regions {
-		if l, ok := n.certificates.newest[r.Name]; ok {
-			req.Have = append(req.Have, regionSize{Region: r.Name, Size: l.Size})
+		if size := n.certificates.size(r.Name); size > 0 {
+			req.Have = append(req.Have, regionSize{Region: r.Name, Size: size})
 		}
 	}
 	return req
 }
 
 func (n *Node) receiveCertificate(payload []byte) error {
-	st, err := n.cfg.Env.OpenStatement(payload, n.access.Document())
+	st, err := n.cfg.Memo.OpenStatement(payload, n.access.Document())
 	if err != nil {
 		return err
 	}

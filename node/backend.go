@@ -42,7 +42,7 @@ func (b backend) outcome(o *submit.Outcome) api.Outcome {
 	}
 	attested := int64(0)
 	if o.Receipt.Repeated {
-		attested, _ = query(b.n, (*fsm.View).AttestedSize) // if it cannot be read, "committed" is true too
+		attested, _ = fsm.Query(b.n.state, (*fsm.View).AttestedSize) // if it cannot be read, "committed" is true too
 	}
 	return api.Outcome{Receipt: o.Receipt.Public(attested)}
 }
@@ -103,13 +103,11 @@ func (b backend) View(ctx context.Context, c api.Consistency) (api.View, error) 
 	if err != nil {
 		return nil, apiError(err)
 	}
-	shown, err := newAPIView(v, b.n.home.Identity.Region)
+	size, err := v.Ledger().Size()
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, v.Close())
 	}
-	shown.witnesses, shown.certified, shown.texts, shown.textsFrom = b.n.witnesses, b.n.state.certifiedBundle, b.n.texts, b.n.textsFrom
-	shown.document = b.n.documentText
-	return shown, nil
+	return &apiView{View: v, node: b.n, region: b.n.home.Identity.Region, size: size}, nil
 }
 
 func (b backend) Ready(context.Context) error {
@@ -193,13 +191,13 @@ const noLedgerYet = "the ledger has no entries yet"
 
 // ledgerSize returns the number of entries in the ledger, or 0 if it cannot be read.
 func (n *Node) ledgerSize() int64 {
-	size, _ := query(n, func(v *fsm.View) (int64, error) { return v.Ledger().Size() })
+	size, _ := fsm.Query(n.state, func(v *fsm.View) (int64, error) { return v.Ledger().Size() })
 	return size
 }
 
 // certifiedSize returns the number of certified entries, or 0 if it cannot be read.
 func (n *Node) certifiedSize() int64 {
-	size, _ := query(n, (*fsm.View).CertifiedSize)
+	size, _ := fsm.Query(n.state, (*fsm.View).CertifiedSize)
 	return size
 }
 
@@ -211,7 +209,7 @@ func (b backend) Status(ctx context.Context) (*client.Status, error) {
 	return s, err
 }
 
-var errNoLeader = fmt.Errorf("the region has no leader that this node can reach")
+var errNoLeader = errors.New("the region has no leader that this node can reach")
 
 // registeredWithin is how long a question about an unknown agent waits for entries that the region has committed.
 const registeredWithin = time.Second
@@ -219,29 +217,20 @@ const registeredWithin = time.Second
 // Judge implements [api.Backend]. It reads this node's state. If it does not have the agent, it catches up with the
 // region, because the agent may have just been registered.
 func (b backend) Judge(ctx context.Context, q client.Question) (*client.Judgement, error) {
-	j, err := b.judgeNow(ctx, &q)
+	judgeNow := func(v *fsm.View) (*client.Judgement, error) {
+		return (&apiView{View: v, region: b.n.home.Identity.Region}).judge(&q)
+	}
+	j, err := fsm.Query(b.n.state, judgeNow)
 	if err != nil || j.DecidedBy != client.DecidedByAgent || j.Agent != nil {
-		return j, err
+		return j, apiError(err)
 	}
 	wait, cancel := context.WithTimeout(ctx, registeredWithin)
 	defer cancel()
 	if _, err := b.n.catchUp(wait); err != nil {
 		return j, nil // answer from the node's own state, as for any other question
 	}
-	return b.judgeNow(ctx, &q)
-}
-
-func (b backend) judgeNow(ctx context.Context, q *client.Question) (*client.Judgement, error) {
-	v, err := b.View(ctx, api.Stale)
-	if err != nil {
-		return nil, err
-	}
-	shown, ok := v.(*apiView)
-	if !ok {
-		return nil, errors.Join(errNoState, v.Close())
-	}
-	j, err := shown.judge(q)
-	return j, errors.Join(err, v.Close())
+	j, err = fsm.Query(b.n.state, judgeNow)
+	return j, apiError(err)
 }
 
 func (v *apiView) judge(q *client.Question) (*client.Judgement, error) {

@@ -116,7 +116,7 @@ func (n *Node) adoption(f *choose.Federation, s *fsm.DocumentStep) (document []b
 		return nil, leaver, time.Minute
 	}
 	c := &n.chooser
-	if stays, err := query(n, func(v *fsm.View) (bool, error) { return v.Continues(next) }); err != nil {
+	if stays, err := fsm.Query(n.state, func(v *fsm.View) (bool, error) { return v.Continues(next) }); err != nil {
 		n.log.Debug("cannot read whether this region continues under the next federation document", "error", err)
 		return nil, leaver, chooseIdle
 	} else if !stays {
@@ -148,9 +148,10 @@ func (n *Node) choices() (f *choose.Federation, versions map[string]int64, err e
 		return nil, nil, err
 	}
 	versions[f.Region] = f.Document.Version
-	for i := range f.Document.Regions {
-		name := f.Document.Regions[i].Name
-		_ = n.readCopy(name, func(v *fsm.View) error { return addChoice(f, versions, name, v) }) // without a copy, the region counts as silent
+	for _, r := range f.Document.Regions {
+		if r.Name != f.Region { // without a copy, the region counts as silent
+			_ = n.readLedger(r.Name, func(v *fsm.View) error { return addChoice(f, versions, r.Name, v) })
+		}
 	}
 	return f, versions, nil
 }
@@ -168,10 +169,7 @@ func (n *Node) keeps(region string, k federation.Kept) error {
 		}
 		return err
 	}
-	if region == n.home.Identity.Region {
-		return n.Read(compare)
-	}
-	if err := n.readCopy(region, compare); !errors.Is(err, errCopyShort) {
+	if err := n.readLedger(region, compare); region == n.home.Identity.Region || !errors.Is(err, errCopyShort) {
 		return err
 	}
 	return n.Read(func(v *fsm.View) error {
@@ -214,7 +212,7 @@ func (n *Node) documentText(digest [32]byte) (text []byte) {
 		return text
 	}
 	for _, r := range n.Document().Regions {
-		if n.readCopy(r.Name, read) == nil {
+		if r.Name != n.home.Identity.Region && n.readLedger(r.Name, read) == nil {
 			return text
 		}
 	}
@@ -242,7 +240,7 @@ func (n *Node) takeLocks(f *choose.Federation, r *region.Region) (taken bool, er
 	if err != nil {
 		return false, fmt.Errorf("the version before: %w", err)
 	}
-	if own, err := query(n, (*fsm.View).LockReport); err != nil {
+	if own, err := fsm.Query(n.state, (*fsm.View).LockReport); err != nil {
 		return false, err
 	} else if own.Version < f.Document.Version && sameLedger(before, f.Document, f.Region) && len(before.Regions) > 1 {
 		return false, r.StepDocument(&fsm.DocumentStep{Step: fsm.StepReport, Version: f.Document.Version}, nil, fsm.LockReport{})
@@ -255,7 +253,7 @@ func (n *Node) takeLocks(f *choose.Federation, r *region.Region) (taken bool, er
 	return false, err
 }
 
-// lockReports returns the locks that the regions of the version before have reported. It returns an error if that are too few reports.
+// lockReports returns the locks that the regions of the version before have reported. It returns an error if there are too few reports.
 func (n *Node) lockReports(before *federation.Document, f *choose.Federation) (reports [][][]byte, err error) {
 	complete := 0
 	count := func(r fsm.LockReport, err error) error {
@@ -271,16 +269,12 @@ func (n *Node) lockReports(before *federation.Document, f *choose.Federation) (r
 		return nil, err
 	}
 	read := func(v *fsm.View) error { return count(v.LockReport()) }
-	for i := range before.Regions {
-		name := before.Regions[i].Name
-		switch {
-		case !sameLedger(before, f.Document, name):
-		case name == f.Region:
-			if err := n.Read(read); err != nil {
-				return nil, err
-			}
-		default:
-			_ = n.readCopy(name, read) // without a copy, the region counts as silent
+	for _, r := range before.Regions {
+		if !sameLedger(before, f.Document, r.Name) {
+			continue
+		}
+		if err := n.readLedger(r.Name, read); err != nil && r.Name == f.Region { // without a copy, another region counts as silent
+			return nil, err
 		}
 	}
 	need, honest := federation.DecisionQuorum(len(before.Regions)), federation.FaultsTolerated(len(before.Regions))+1
@@ -301,13 +295,7 @@ func (n *Node) beganTogether(doc *federation.Document) bool {
 		return err
 	}
 	return !slices.ContainsFunc(doc.Regions, func(r federation.Region) bool {
-		switch {
-		case r.Generation != 0:
-			return true
-		case r.Name == n.home.Identity.Region:
-			return n.Read(began) != nil
-		}
-		return n.readCopy(r.Name, began) != nil
+		return r.Generation != 0 || n.readLedger(r.Name, began) != nil
 	})
 }
 
@@ -321,7 +309,7 @@ func (n *Node) leaverReport(now, next *federation.Document, s *fsm.DocumentStep)
 		if name == n.home.Identity.Region || sameLedger(now, next, name) {
 			continue
 		}
-		err := n.readCopy(name, func(v *fsm.View) (err error) { report, err = v.LockReport(); return err })
+		err := n.readLedger(name, func(v *fsm.View) (err error) { report, err = v.LockReport(); return err })
 		if err == nil && report.Version >= s.Version {
 			return report, false
 		}
@@ -332,7 +320,10 @@ func (n *Node) leaverReport(now, next *federation.Document, s *fsm.DocumentStep)
 
 // inCopy reports whether this node's copy of the ledger contains a checkpoint.
 func (n *Node) inCopy(c *checkpoint.Checkpoint) (found bool) {
-	_ = n.readCopy(c.Region(), func(v *fsm.View) error { // without a copy, the checkpoint counts as missing
+	if c.Region() == n.home.Identity.Region {
+		return false
+	}
+	_ = n.readLedger(c.Region(), func(v *fsm.View) error { // without a copy, the checkpoint counts as missing
 		root, err := v.Ledger().Root(c.Size)
 		found = err == nil && root == c.Root
 		return nil

@@ -9,6 +9,8 @@ import (
 
 	"github.com/bizra/bizra/activity/otlp"
 	"github.com/bizra/bizra/api"
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/filelimit"
@@ -46,6 +48,7 @@ type Config struct {
 
 	// Env is the node's disk, network and clock; nil means [OSEnv].
 	Env   Env
+	Memo  Memo
 	Hooks Hooks
 
 	Log *slog.Logger
@@ -53,8 +56,12 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	if c.Env == nil {
-		c.Env = OSEnv()
+	c.Env = cmp.Or(c.Env, OSEnv())
+	if c.Memo.OpenEntries == nil {
+		c.Memo.OpenEntries = follow.ParseEntries
+	}
+	if c.Memo.OpenStatement == nil {
+		c.Memo.OpenStatement = attest.Open
 	}
 	c.Hooks = c.Hooks.withDefaults()
 	return c

@@ -10,7 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/client"
@@ -41,9 +40,25 @@ const followAllRegionsMax = 16
 
 func (n *Node) isStandby() bool { return !n.leads() && n.usesStandbys() }
 
-func (n *Node) usesStandbys() bool {
-	doc := n.access.Document()
-	return doc != nil && len(doc.Regions)-1 > followAllRegionsMax
+func (n *Node) usesStandbys() bool { return len(n.Document().Regions)-1 > followAllRegionsMax }
+
+// copyOf returns the copy of another region's ledger, or nil.
+func (n *Node) copyOf(region string) *follow.Copy {
+	if copies := n.copies.Load(); copies != nil {
+		return copies.Of(region)
+	}
+	return nil
+}
+
+// readLedger reads this node's state or its copy of another region's ledger. It returns [follow.ErrNoCopy] if there is no such copy.
+func (n *Node) readLedger(region string, read func(*fsm.View) error) error {
+	if region == n.home.Identity.Region {
+		return n.Read(read)
+	}
+	if c := n.copyOf(region); c != nil {
+		return c.Read(read)
+	}
+	return follow.ErrNoCopy
 }
 
 func (n *Node) startCopies() {
@@ -53,19 +68,9 @@ func (n *Node) startCopies() {
 	}
 	copies := follow.NewCopies(follow.CopiesConfig{Host: n.host, Regions: regions, Open: n.openCopy, Discard: func(region string) error { return n.cfg.Env.RemoveStore(n.copyFolder(region)) }, Keep: n.keepCopy, Pause: n.pauseCopy, Peers: n.copyPeers,
 		OnExecuted: n.onCopySealed, OnRefused: n.onCopyRefused, OnOpened: func(region string) { n.onCopySealed(region, nil) }, Standby: n.isStandby(), Fellows: n.votersLeaderFirst, Certified: n.certificates.size,
-		Wall: n.cfg.Env.Wall, OpenEntries: n.cfg.Env.OpenEntries, Metrics: n.registry, Logger: n.log})
+		Wall: n.cfg.Env.Wall, OpenEntries: n.cfg.Memo.OpenEntries, Metrics: n.registry, Logger: n.log})
 	n.copies.Store(copies)
 	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
-}
-
-// readCopy reads the copy of another region's ledger. It returns [follow.ErrNoCopy] if this node has none.
-func (n *Node) readCopy(region string, read func(*fsm.View) error) error {
-	if copies := n.copies.Load(); copies != nil {
-		if c := copies.Of(region); c != nil {
-			return c.Read(read)
-		}
-	}
-	return follow.ErrNoCopy
 }
 
 func (n *Node) copySource(region string) (follow.Source, bool) {
@@ -80,12 +85,12 @@ func (n *Node) copySource(region string) (follow.Source, bool) {
 // it also asks the other voters of this node's region, which have copies too.
 func (n *Node) copyPeers(region string) []peer.ID {
 	ids := n.peers.Foreign(region)
-	if slices.ContainsFunc(ids, func(id peer.ID) bool { return n.host.Network().Connectedness(id) == network.Connected }) {
+	if slices.ContainsFunc(ids, n.connected) {
 		return ids
 	}
 	has, wanted := int64(0), n.certificates.size(region)
-	if c := n.copies.Load(); c != nil {
-		has = c.Of(region).Status().Size
+	if c := n.copyOf(region); c != nil {
+		has = c.Status().Size
 	}
 	_ = n.Read(func(own *fsm.View) error { // without a lock, the certified size decides
 		lock, err := own.Lock(region)
@@ -145,7 +150,7 @@ func (n *Node) restartCopies(was *federation.Document) {
 	now := n.Document()
 	for i := range was.Regions {
 		name := was.Regions[i].Name
-		if folder := copyFolder(was, name); name != n.home.Identity.Region && (!sameLedger(was, now, name)) {
+		if folder := copyFolder(was, name); name != n.home.Identity.Region && !sameLedger(was, now, name) {
 			n.certificates.forget(name)
 			if err := n.cfg.Env.RemoveStore(n.home.path(folder)); err != nil {
 				n.log.Warn("cannot remove the copy of a ledger that has ended", "region", name, "error", err)
@@ -231,7 +236,7 @@ func (n *Node) keepCopy(region string, v *fsm.View) (keep int64, err error) {
 // pauseCopy implements follow.CopiesConfig.Pause. It pauses the copy of a region with evidence against it, and a copy that is larger than
 // the free space that is left. So a region that records without end cannot stop this region or the other copies.
 func (n *Node) pauseCopy(region string) string {
-	if lied, err := query(n, func(v *fsm.View) (bool, error) { return v.HasEvidence(region) }); lied && err == nil {
+	if lied, err := fsm.Query(n.state, func(v *fsm.View) (bool, error) { return v.HasEvidence(region) }); lied && err == nil {
 		return "there is evidence against that region: it signed two statements that contradict each other"
 	}
 	free, err := n.freeSpace()

@@ -17,7 +17,6 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
@@ -247,8 +246,7 @@ func TestACopyThatLagsIsKept(t *testing.T) {
 			t.Fatalf("%+v", res)
 		}
 	}
-	n := &Node{certificates: newCertificateTable(), state: &state{onDocument: func(*federation.Document) {}}}
-	n.state.setCurrent(&sharedMachine{machine: a.Machine})
+	n := nodeOf(t, a)
 	first := b.Seal()
 	lags := b.View()
 	if keep, err := n.keepCopy("b", lags); err != nil || keep != 0 {
@@ -277,10 +275,8 @@ func TestACopyThatLagsIsKept(t *testing.T) {
 // TestACopyLeavesRoom checks when the ledger of another region is no longer copied.
 func TestACopyLeavesRoom(t *testing.T) {
 	free := int64(200)
-	access, err := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-	if err == nil {
-		err = access.SetDocument(testfed.New(2, 1).Document)
-	}
+	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
+	err := access.SetDocument(testfed.New(2, 1).Document)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"crypto/ed25519"
 	"errors"
 	"os"
 	"path/filepath"
@@ -16,12 +15,11 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/p2p"
 )
 
-// Env provides a node's disk, network and clock. The simulator has its own, and runs the same node otherwise. Env
-// also has pure functions, such as the verification of signatures, because the simulator caches their results for its
-// many nodes.
+// Env provides a node's disk, network and clock. The simulator has its own, and runs the same node otherwise.
 //
 // Two things are not in Env: Config.Raft.OpenLog opens Raft's log, and Raft's other files are always in the home.
 type Env interface {
@@ -37,24 +35,23 @@ type Env interface {
 	OpenCopy(dir string, o pebblestore.Options, cfg fsm.Config) (follow.CopyReplica, error)
 	// OpenMemberState opens a member's state.
 	OpenMemberState(dir string, o pebblestore.Options, cfg fsm.Config) (MemberState, error)
-	// OpenEntries is [follow.ParseEntries].
-	OpenEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error)
-	// OpenStatement is [attest.Open].
-	OpenStatement(data []byte, doc *federation.Document) (*attest.Statement, error)
-	// Directory is [p2p.NewDirectory].
-	Directory(doc *federation.Document) (*p2p.Directory, error)
-	// Credential is [p2p.NewCredential].
-	Credential(text []byte, doc *federation.Document) (*p2p.Credential, error)
-	// Verify checks the Ed25519 signature of a heartbeat, a digest or a roster.
-	Verify(public [32]byte, message, signature []byte) bool
-	// Share is [gossip.Config.Share].
-	Share(id string, data []byte) []byte
 	// BookPath returns the file of the address book, or "" to keep it in memory.
 	BookPath(home *Home) string
 	// Registry returns the registry for the node's metrics. Nodes with the same registry share them.
 	Registry() *prometheus.Registry
 	// Wall returns the time of the wall clock, which may be wrong. Delays always use package time.
 	Wall() time.Time
+}
+
+// Memo replaces pure functions by versions that share their results between the nodes of one process. The simulator uses it.
+// Each field may be nil.
+type Memo struct {
+	OpenEntries   follow.OpenEntries                                            // [follow.ParseEntries]
+	OpenStatement func([]byte, *federation.Document) (*attest.Statement, error) // [attest.Open]
+	Directory     func(*federation.Document) *p2p.Directory                     // [p2p.NewDirectory]
+	Credential    func([]byte, *federation.Document) (*p2p.Credential, error)   // [p2p.NewCredential]
+	Verify        members.Verify                                                // [members.Config.Verify]
+	Share         func(id string, data []byte) []byte                           // [gossip.Config.Share]
 }
 
 // MemberState is the state of a member. Only one goroutine at a time may change it; any may read it.
@@ -80,28 +77,6 @@ func (osEnv) RemoveStore(dir string) error   { return os.RemoveAll(dir) }
 func (osEnv) Registry() *prometheus.Registry { return prometheus.NewRegistry() }
 func (osEnv) Wall() time.Time                { return time.Now() }
 func (osEnv) BookPath(home *Home) string     { return home.path(FilePeers) }
-
-func (osEnv) OpenEntries(entries [][]byte, verify bool) ([]*fsm.Entry, int, error) {
-	return follow.ParseEntries(entries, verify)
-}
-
-func (osEnv) OpenStatement(data []byte, doc *federation.Document) (*attest.Statement, error) {
-	return attest.Open(data, doc)
-}
-
-func (osEnv) Directory(doc *federation.Document) (*p2p.Directory, error) {
-	return p2p.NewDirectory(doc)
-}
-
-func (osEnv) Credential(text []byte, doc *federation.Document) (*p2p.Credential, error) {
-	return p2p.NewCredential(text, doc)
-}
-
-func (osEnv) Verify(public [32]byte, message, signature []byte) bool {
-	return ed25519.Verify(public[:], message, signature)
-}
-
-func (osEnv) Share(_ string, data []byte) []byte { return data }
 
 func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"slices"
@@ -62,25 +63,8 @@ func (a *alarms) all(st *attest.Status) []client.AlarmEvent {
 
 const evidenceText = "it signed two statements that contradict each other: it gets no votes and cannot vote until it has new keys; its earlier certificates stay valid"
 
-// attestation returns the status of attestation. On a member, it only has the certificates and evidence that arrived by gossip.
-func (n *Node) attestation() attest.Status {
-	if d := n.attest.Load(); d != nil {
-		return d.Status()
-	}
-	st := attest.Status{NeededEach: federation.Quorum(len(n.Document().Regions)) - 1}
-	n.certificates.mu.Lock()
-	defer n.certificates.mu.Unlock()
-	for _, r := range n.Document().Regions {
-		certified, lied := n.certificates.newest[r.Name], n.certificates.evidence[r.Name]
-		if r.Name != n.home.Identity.Region || lied {
-			st.Regions = append(st.Regions, attest.RegionStatus{Region: r.Name, Certified: certified.Size, Evidence: lied})
-		}
-	}
-	return st
-}
-
 func (b backend) Outlook(context.Context) (*client.Outlook, error) {
-	st := b.n.attestation()
+	st := b.n.AttestStatus()
 	o := &client.Outlook{Alarms: b.n.alarms.all(&st)}
 	if local := b.n.localStatus(); local != nil {
 		o.Local = *local
@@ -90,7 +74,7 @@ func (b backend) Outlook(context.Context) (*client.Outlook, error) {
 			o.Certified = append(o.Certified, client.CertificateEvent{Region: r.Region, Size: r.Certified})
 		}
 	}
-	size, err := query(b.n, (*fsm.View).CertifiedSize)
+	size, err := fsm.Query(b.n.state, (*fsm.View).CertifiedSize)
 	if err != nil {
 		return nil, apiError(err)
 	}
@@ -101,9 +85,22 @@ func (b backend) Outlook(context.Context) (*client.Outlook, error) {
 	return o, nil
 }
 
+// status returns what the table knows about the other regions, and about the own one if there is evidence against it.
+func (a *certificateTable) status(doc *federation.Document, own string) attest.Status {
+	st := attest.Status{NeededEach: federation.Quorum(len(doc.Regions)) - 1}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, r := range doc.Regions {
+		if lied := a.evidence[r.Name]; r.Name != own || lied {
+			st.Regions = append(st.Regions, attest.RegionStatus{Region: r.Name, Certified: a.newest[r.Name].Size, Evidence: lied})
+		}
+	}
+	return st
+}
+
 // localStatus reports whether other regions can be reached. It returns nil if there is only one region.
 func (n *Node) localStatus() *client.LocalEvent {
-	if len(n.Document().Regions) < 2 || n.gossip.router == nil {
+	if len(n.Document().Regions) < 2 {
 		return nil
 	}
 	st := n.gossip.router.LocalOnly()
@@ -127,7 +124,7 @@ func instantOf(millis int64) string {
 // attestationStatus adds how much of this region's ledger is certified, and the information about other regions.
 func (n *Node) attestationStatus(s *client.Status) error {
 	slices.SortFunc(s.Regions, func(x, y client.RegionStatus) int { return strings.Compare(x.Region, y.Region) })
-	st := n.attestation()
+	st := n.AttestStatus()
 	a := &s.Attestation
 	a.Needed = st.NeededEach
 	isVoter := n.region.Load() != nil // members never sign
@@ -150,12 +147,10 @@ func (n *Node) attestationStatus(s *client.Status) error {
 		of.Voted, of.Certified, of.Waiting, of.Missing = r.Voted, r.Certified, r.Waiting, r.Missing
 		of.Refuses, of.Refusal, of.Diverged, of.Evidence = r.Refuses, r.Refused, r.Diverged, r.Evidence
 	}
-	if n.gossip.router != nil {
-		for _, heard := range n.gossip.router.LocalOnly().Regions {
-			if _, known := n.Document().Region(heard.Region); known && heard.Region != n.home.Identity.Region {
-				of := regionStatusOf(s, heard.Region)
-				of.Heard, of.Connected = instant(heard.Heard), heard.Connected
-			}
+	for _, heard := range n.LocalStatus().Regions {
+		if _, known := n.Document().Region(heard.Region); known && heard.Region != n.home.Identity.Region {
+			of := regionStatusOf(s, heard.Region)
+			of.Heard, of.Connected = instant(heard.Heard), heard.Connected
 		}
 	}
 	return n.readIfOpen(func(v *fsm.View) error {
@@ -202,22 +197,20 @@ func (b backend) Peers(context.Context) (*client.Peers, error) {
 		one.Region, one.Role, one.Connected, one.RTTMillis = p.Region, p.Role, p.Connected, p.LatencyMillis
 		one.Addresses = append(one.Addresses, p.Addresses...)
 	}
-	if b.n.gossip.members != nil {
-		for _, p := range b.n.gossip.members.Peers() {
-			one := of(p.ID)
-			one.Region, one.Role, one.Connected, one.RTTMillis = p.Region, p.Role, p.Connected, p.LatencyMillis
-			one.State, one.Seen, one.Version, one.Entries = p.State, instantOf(p.SeenMillis), p.Version, p.Entries
-			one.Score, one.Muted, one.Probation, one.Why = p.Score, p.Muted, p.Probation, p.Why
-		}
-		for _, r := range b.n.gossip.members.Regions() {
-			list.Regions = append(list.Regions, client.RegionPeers{Region: r.Name, Alive: r.Alive, Suspect: r.Suspect, Left: r.Left, Seen: instantOf(r.SeenMillis)})
-		}
+	for _, p := range b.n.gossip.members.Peers() {
+		one := of(p.ID)
+		one.Region, one.Role, one.Connected, one.RTTMillis = p.Region, p.Role, p.Connected, p.LatencyMillis
+		one.State, one.Seen, one.Version, one.Entries = p.State, instantOf(p.SeenMillis), p.Version, p.Entries
+		one.Score, one.Muted, one.Probation, one.Why = p.Score, p.Muted, p.Probation, p.Why
+	}
+	for _, r := range b.n.gossip.members.Regions() {
+		list.Regions = append(list.Regions, client.RegionPeers{Region: r.Name, Alive: r.Alive, Suspect: r.Suspect, Left: r.Left, Seen: instantOf(r.SeenMillis)})
 	}
 	for _, p := range byID {
 		list.Peers = append(list.Peers, *p)
 	}
 	slices.SortFunc(list.Peers, func(x, y client.Peer) int {
-		return strings.Compare(x.Region+"\x00"+x.Name+"\x00"+x.PeerID, y.Region+"\x00"+y.Name+"\x00"+y.PeerID)
+		return cmp.Or(cmp.Compare(x.Region, y.Region), cmp.Compare(x.Name, y.Name), cmp.Compare(x.PeerID, y.PeerID))
 	})
 	return list, nil
 }
@@ -248,10 +241,9 @@ func (b backend) FederationStatus(context.Context) (*client.FederationStatus, er
 	for _, r := range n.regionStatus() {
 		reasons[r.Region] = r.Reason
 	}
-	for i := range f.Document.Regions {
-		r := client.FederationRegion{Region: f.Document.Regions[i].Name}
-		r.Version = versions[r.Region]
-		if r.Reason = reasons[r.Region]; r.Version == 0 && r.Reason == "" {
+	for _, listed := range f.Document.Regions {
+		r := client.FederationRegion{Region: listed.Name, Version: versions[listed.Name], Reason: reasons[listed.Name]}
+		if r.Version == 0 && r.Reason == "" {
 			r.Reason = "this node has no copy of its ledger: ask a voter"
 		}
 		if c := f.Choices[r.Region]; c != nil {

@@ -51,18 +51,8 @@ func shown(t *testing.T, r *testregion.Region) *apiView {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v, err := newAPIView(state, r.Name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	v := viewOf(t, r, state)
 	t.Cleanup(func() { _ = v.Close() })
-	v.certified = func(id string) (*certificate.Bundle, error) {
-		p, err := r.Machine.ProveCertified(id)
-		if err != nil {
-			return nil, err
-		}
-		return sessionBundle(r.View(), p)
-	}
 	return v
 }
 
@@ -157,7 +147,7 @@ func TestViewOfWhatIsAttested(t *testing.T) {
 	if text, err := v.DocumentText(digest); err != nil || string(text) != string(r.Document().Canonical()) {
 		t.Errorf("%d bytes, %v", len(text), err)
 	}
-	v.certified = func(string) (*certificate.Bundle, error) { return nil, fsm.ErrNoSeal }
+	v.node.state.current.machine = justStarted{r.Machine}
 	var un *api.Unavailable
 	if _, err := v.SessionBundle("s1"); !errors.As(err, &un) || un.Reason == "" {
 		t.Errorf("the state is not at hand: %v", err)
@@ -229,3 +219,8 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Errorf("%+v, %+v", at, s.Regions[0])
 	}
 }
+
+// justStarted is a machine that has received no certificate since it started.
+type justStarted struct{ *fsm.Machine }
+
+func (justStarted) ProveCertified(string) (*fsm.SessionProof, error) { return nil, fsm.ErrNoSeal }

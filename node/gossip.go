@@ -35,27 +35,23 @@ func (n *Node) startGossip() (err error) {
 	doc := n.Document()
 	n.gossip.sharing = make(chan struct{}, sharingMax)
 	n.gossip.router, err = gossip.New(n.host, n.access, gossip.Config{Federation: doc.Name, Regions: len(doc.Regions), Voter: n.home.Votes(),
-		Share: n.cfg.Env.Share, Metrics: n.registry, Logger: n.log})
+		Share: n.cfg.Memo.Share, Metrics: n.registry, Logger: n.log})
 	if err != nil {
 		return err
 	}
-	n.onClose(n.gossip.router.Close)
+	n.closers.add(n.gossip.router.Close)
 	r := n.gossip.router
 	r.Handle(gossip.Checkpoints, n.attestHandler(attest.KindCheckpoint))
 	r.Handle(gossip.Votes, n.attestHandler(attest.KindCosignature, attest.KindRefusal))
 	r.Handle(gossip.Certificates, n.attestHandler(attest.KindCertificate))
 	r.Handle(gossip.Evidence, n.attestHandler(attest.KindEvidence))
-	n.gossip.patterns, err = patterns.New(patterns.Config{Gossip: r, Validate: n.validatePattern, Metrics: n.registry})
-	if err != nil {
-		return err
-	}
-	n.onClose(n.gossip.patterns.Close)
+	n.gossip.patterns = patterns.New(patterns.Config{Gossip: r, Validate: n.validatePattern, Metrics: n.registry})
 	n.gossip.members, err = members.New(members.Config{Federation: doc.Name, Regions: len(doc.Regions), Host: n.host, Access: n.access, Gossip: r, Version: n.cfg.Version,
-		Entries: func() uint64 { return uint64(n.feed.Size()) }, Leading: n.leads, StateVersion: n.regionVersion, Verify: n.cfg.Env.Verify, Metrics: n.registry, Logger: n.log}) //nolint:gosec // a size is never negative
+		Entries: func() uint64 { return uint64(n.feed.Size()) }, Leading: n.leads, StateVersion: n.regionVersion, Verify: n.cfg.Memo.Verify, Metrics: n.registry, Logger: n.log}) //nolint:gosec // a size is never negative
 	if err != nil {
 		return err
 	}
-	n.onClose(n.gossip.members.Close)
+	n.closers.add(n.gossip.members.Close)
 	r.Start()
 	n.gossip.members.Start()
 	return nil
@@ -73,7 +69,7 @@ func (n *Node) leads() bool {
 // document or from a newer program without blaming the sender.
 func (n *Node) attestHandler(kinds ...attest.Kind) gossip.Handler {
 	validate := func(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
-		st, err := n.cfg.Env.OpenStatement(payload, n.access.Document())
+		st, err := n.cfg.Memo.OpenStatement(payload, n.access.Document())
 		switch {
 		case errors.Is(err, attest.ErrOtherDocument):
 			return gossip.Validation{Result: gossip.Ignore}
@@ -92,7 +88,7 @@ func (n *Node) attestationReceived(payload []byte) {
 		d.Received(payload)
 		return
 	}
-	st, err := n.cfg.Env.OpenStatement(payload, n.access.Document())
+	st, err := n.cfg.Memo.OpenStatement(payload, n.access.Document())
 	if err != nil {
 		return // the document has changed since the message was verified
 	}
@@ -129,17 +125,13 @@ func (n *Node) validatePattern(_ context.Context, env *pci.Envelope, p *pattern.
 		}
 		return nil
 	}
-	if p.Region == n.home.Identity.Region {
-		_ = n.Read(look) // without a state, the signature is enough
-	} else {
-		_ = n.readCopy(p.Region, look) // the same without a copy
-	}
+	_ = n.readLedger(p.Region, look) // without the ledger, the signature is enough
 	return result
 }
 
 // sharePattern sends a committed pattern of this region to all nodes if this node leads. On other nodes it only stores it.
 func (n *Node) sharePattern(index int64) error {
-	e, err := query(n, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(index) })
+	e, err := fsm.Query(n.state, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(index) })
 	if err != nil {
 		return err
 	}

@@ -1,8 +1,8 @@
 package node
 
 import (
+	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -37,7 +37,7 @@ func (n *Node) startHTTP() (err error) {
 	}
 	// These metrics describe the process. Programs with many nodes per process do not enable HTTP.
 	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	if n.witnesses, err = newWitnesses(n.cfg.Witnesses, n.state.View, n.log); err != nil {
+	if n.witnesses, err = newWitnesses(n.cfg.Witnesses, n.state, n.log); err != nil {
 		return err
 	}
 	for _, x := range n.witnesses.all {
@@ -45,9 +45,7 @@ func (n *Node) startHTTP() (err error) {
 	}
 	cfg := n.cfg.API
 	cfg.Registry = n.registry
-	if cfg.ConnectionsMax == 0 {
-		cfg.ConnectionsMax = filelimit.Share(httpConnectionsMax, 4)
-	}
+	cfg.ConnectionsMax = cmp.Or(cfg.ConnectionsMax, filelimit.Share(httpConnectionsMax, 4))
 	cfg.Traces = n.traces.recorder()
 	cfg.Log, cfg.Origin = n.log, checkpoint.Origin(n.home.Document.Name, n.home.Identity.Region)
 	if cfg.Activity, err = n.startActivity(); err != nil {
@@ -60,26 +58,23 @@ func (n *Node) startHTTP() (err error) {
 		return err
 	}
 	streams := p2p.NewListener(n.host.ID())
-	overStreams, err := p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP, httpStreams(), streams.Handle)
-	if err != nil {
-		return errors.Join(err, n.listen.Close())
-	}
-	n.onClose(overStreams.Close)
+	// Each HTTP connection over libp2p is a stream, which is open as long as the client wants.
+	n.closers.add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP, p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 16}, streams.Handle).Close)
 	var served sync.WaitGroup
-	serve := func(l net.Listener, secure *tls.Config) {
-		var err error
-		if secure == nil {
-			err = n.api.Serve(l)
-		} else {
-			err = n.api.ServeTLS(l, secure)
-		}
-		if err != nil {
-			n.fail(err) // Serve only returns without an error after Shutdown
-		}
+	serve := func(run func() error) {
+		served.Go(func() {
+			if err := run(); err != nil { // nil only after Shutdown
+				n.fail(err)
+			}
+		})
 	}
-	served.Go(func() { serve(n.listen, n.cfg.TLS) })
-	served.Go(func() { serve(streams, nil) })
-	n.onClose(func() error {
+	serve(func() error { return n.api.Serve(streams) })
+	if n.cfg.TLS != nil {
+		serve(func() error { return n.api.ServeTLS(n.listen, n.cfg.TLS) })
+	} else {
+		serve(func() error { return n.api.Serve(n.listen) })
+	}
+	n.closers.add(func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), requestsGrace)
 		defer cancel()
 		err := n.api.Shutdown(ctx)
@@ -116,9 +111,6 @@ func (n *Node) HTTPAddress() string {
 	}
 	return scheme + n.listen.Addr().String()
 }
-
-// httpStreams limits the HTTP connections over libp2p. Each is a stream that is open as long as the client wants.
-func httpStreams() p2p.Limits { return p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 16} }
 
 func listenHTTP(address string) (net.Listener, error) {
 	if path, ok := strings.CutPrefix(address, unixPrefix); ok {
@@ -160,9 +152,9 @@ func (n *Node) startActivity() (*activity.Index, error) {
 		n.log.Error("the node runs without its index of calls: correct the cause and restart the node", "error", err)
 		return nil, nil //nolint:nilnil // the index is not worth stopping a voter
 	}
-	n.onClose(x.Close)
+	n.closers.add(x.Close)
 	var work sync.WaitGroup
-	n.onClose(func() error { work.Wait(); return nil }) // n.ctx has ended by then
+	n.closers.add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
 	work.Go(func() {
 		last := ""
 		x.Follow(n.ctx, recorded{n}, func(err error) {

@@ -78,10 +78,7 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown, err := newAPIView(v, "a")
-	if err != nil {
-		t.Fatal(err)
-	}
+	shown := &apiView{View: v, region: "a"}
 	record, err := shown.Agent("alice")
 	if err != nil || record.Refused != int64(counts["refused"]) || record.Accepted != 1 || record.Breaker == outcome.Clear || record.DecidedAt == 0 || record.MeasuredSNR > 0.6 {
 		t.Errorf("agent %+v, %v", record, err)

@@ -74,7 +74,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := testregion.New(t, testfed.New(4, 1), "a")
-	w, err := newWitnesses([]Witness{{Key: signer.Verifier().String(), URL: "http://" + address}}, r.Machine.View, slog.New(slog.DiscardHandler))
+	w, err := newWitnesses([]Witness{{Key: signer.Verifier().String(), URL: "http://" + address}}, r.Machine, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

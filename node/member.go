@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -31,10 +30,8 @@ const (
 // member is a member's state and its follower, which adds entries and seals. Gossip adds certificates.
 type member struct {
 	MemberState
+	node     *Node
 	machine  *sharedMachine
-	view     func() (*fsm.View, error)
-	newest   func() (attest.NewCertificate, bool) // returns the newest known certificate of the region
-	onEntry  func(*fsm.Entry)                     // called for each entry
 	follower *follow.Follower
 	abandon  func(error) // ends following with an error, usually [follow.ErrForked]; does not block
 	lastCopy bool        // the region has lost certified entries of this ledger, so it must not be discarded
@@ -50,7 +47,7 @@ func (m *member) OfferDocument(canonical []byte) error {
 	return m.MemberState.OfferDocument(canonical)
 }
 
-func (m *member) View() (*fsm.View, error) { return m.view() }
+func (m *member) View() (*fsm.View, error) { return m.machine.View() }
 
 // ApplySeal implements [follow.Replica]. The seal's certificate may have arrived earlier.
 func (m *member) ApplySeal(s *fsm.Seal) error {
@@ -69,11 +66,9 @@ func (m *member) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error {
 	if err == nil {
 		m.machine.reportDocument()
 		for _, e := range parsed {
-			m.onEntry(e)
+			m.node.queuePattern(e)
 		}
-		if newest, ok := m.newest(); ok {
-			err = m.compareLocked(&newest)
-		}
+		err = m.compareLocked(m.newest())
 	}
 	return err
 }
@@ -93,16 +88,21 @@ func (m *member) close() error {
 	return m.machine.Close()
 }
 
+// newest returns the newest known certificate of the region. Its size is 0 if there is none.
+func (m *member) newest() attest.NewCertificate {
+	return m.node.certificates.of(m.node.home.Identity.Region)
+}
+
 func (m *member) recordCertificateLocked() error {
-	newest, ok := m.newest()
-	if !ok || m.ended {
+	newest := m.newest()
+	if newest.Size == 0 || m.ended {
 		return nil
 	}
-	return errors.Join(m.compareLocked(&newest), m.Certify(newest.Note))
+	return errors.Join(m.compareLocked(newest), m.Certify(newest.Note))
 }
 
 // compareLocked compares a certificate with the ledger if the ledger is long enough.
-func (m *member) compareLocked(l *attest.NewCertificate) error {
+func (m *member) compareLocked(l attest.NewCertificate) error {
 	if l.Size <= m.compared || l.Size > m.Size() || m.ended || m.lastCopy {
 		return nil
 	}
@@ -110,12 +110,8 @@ func (m *member) compareLocked(l *attest.NewCertificate) error {
 	if err != nil {
 		return err
 	}
-	v, err := m.MemberState.View()
+	here, err := fsm.Query(m.MemberState, func(v *fsm.View) (ledgerPrefix, error) { return prefixOf(v, c.Size) })
 	if err != nil {
-		return err
-	}
-	here, err := prefixOf(v, c.Size)
-	if err := errors.Join(err, v.Close()); err != nil {
 		return err
 	}
 	if here.root != c.Root {
@@ -152,18 +148,16 @@ func (n *Node) startMember() error {
 
 // openMember opens the state and creates its follower. The follower must run with the returned context.
 func (n *Node) openMember(ctx context.Context, suspects []peer.ID, kept bool) (context.Context, *member, error) {
-	o, state, err := n.state.openMember(n.home.path(folderFollow), n.home.Identity.Region, n.log, n.Document())
+	o, state, err := n.state.openMember(n.home.path(folderFollow))
 	if err != nil {
 		return nil, nil, err
 	}
-	n.restoreCertificate(o)
-	n.onAdvance(state.Size(), true)
-	following, distrust := context.WithCancelCause(ctx)
-	m := &member{MemberState: state, machine: o, view: n.state.View, newest: n.ownCertificate, onEntry: n.queuePattern, abandon: distrust, lastCopy: kept}
+	following, abandon := context.WithCancelCause(ctx)
+	m := &member{MemberState: state, machine: o, node: n, abandon: abandon, lastCopy: kept}
 	m.follower, err = follow.New(follow.Config{Host: n.host, Region: n.home.Identity.Region, Replica: m, Peers: n.peers.Region, Voters: n.voterPeers, Suspects: suspects,
-		OnAdvance: n.onAdvance, OnExecuted: func(*fsm.Seal) {}, OpenEntries: n.cfg.Env.OpenEntries, Metrics: n.registry, Logger: n.log})
+		OnAdvance: n.onAdvance, OnExecuted: func(*fsm.Seal) {}, OpenEntries: n.cfg.Memo.OpenEntries, Metrics: n.registry, Logger: n.log})
 	if err != nil {
-		distrust(nil)
+		abandon(nil)
 		return nil, nil, errors.Join(err, o.Close())
 	}
 	n.member.Store(m)
@@ -265,7 +259,7 @@ func (n *Node) discardMember(ctx context.Context) (keep bool, err error) {
 // compareWithRegion compares the ledger of a member that follows another member with the region's.
 func (n *Node) compareWithRegion(ctx context.Context) error {
 	m, near := n.member.Load(), n.nearestVoter()
-	if m == nil || m.follower.Status().Votes || m.follower.Status().Size == 0 || n.host.Network().Connectedness(near) != network.Connected {
+	if m == nil || m.follower.Status().Votes || m.follower.Status().Size == 0 || !n.connected(near) {
 		return nil
 	}
 	return n.Read(func(v *fsm.View) error { return n.confirmWithRegion(ctx, v) })

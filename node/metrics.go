@@ -3,7 +3,6 @@ package node
 import (
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/client"
@@ -18,7 +17,6 @@ import (
 
 // metrics are the node's own metrics. The HTTP API and the follower have others.
 type metrics struct {
-	*instrument.Set
 	decided    *prometheus.CounterVec // by reject code; on every voter
 	commit     prometheus.Histogram
 	apply      prometheus.Histogram
@@ -45,7 +43,6 @@ func newMetrics(n *Node) *metrics {
 	layers := instrument.Register(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "bizra_fsm_layer_seconds",
 		Help: "What one proof cost in a layer of the state machine, on every voter.", Buckets: buckets(0.0000002, 4, 11)}, []string{"layer"}))
 	m := &metrics{
-		Set:        s,
 		decided:    s.Counters("fsm_proofs_total", "Proofs applied by the state machine, by the name of their code.", "code"),
 		commit:     s.Histogram("raft_commit_seconds", "Time from the proposal of a log entry to its result, on the leader.", buckets(0.0005, 2, 14)),
 		apply:      s.Histogram("fsm_apply_seconds", "One call of the state machine, on every voter: some Raft entries, decided and written.", buckets(0.0001, 2, 15)),
@@ -79,10 +76,7 @@ func (t ntuTimer) Collect(ch chan<- prometheus.Metric) {
 // measure times several observations together, because one takes less time than reading the clock.
 func (t ntuTimer) measure() {
 	const samples, observations = 50, 20
-	u, err := ntu.New(ntu.Config{})
-	if err != nil {
-		return // the zero Config is valid
-	}
+	u, _ := ntu.New(ntu.Config{}) // the zero Config is valid
 	for range samples {
 		began := time.Now()
 		for i := range observations {
@@ -94,12 +88,7 @@ func (t ntuTimer) measure() {
 
 func (n *Node) raftGauges(s *instrument.Set) {
 	gauge := func(name, help string, f func(region.Status) float64) {
-		s.GaugeFunc(name, help, func() float64 {
-			if r := n.region.Load(); r != nil {
-				return f(r.Status())
-			}
-			return 0
-		})
+		s.GaugeFunc(name, help, func() float64 { return f(n.RaftStatus()) })
 	}
 	gauge("raft_term", "Raft term.", func(s region.Status) float64 { return float64(s.Term) })
 	gauge("raft_commit_index", "Raft commit index.", func(s region.Status) float64 { return float64(s.CommitIndex) })
@@ -110,54 +99,39 @@ func (n *Node) raftGauges(s *instrument.Set) {
 		}
 		return time.Since(s.LastContact).Seconds()
 	})
-	gauge("disk_low", "1 while the disk is so full that this node accepts no proofs when it leads.", func(s region.Status) float64 {
-		if s.DiskLow {
-			return 1
-		}
-		return 0
-	})
+	s.Flag("disk_low", "1 while the disk is so full that this node accepts no proofs when it leads.", func() bool { return n.RaftStatus().DiskLow })
 }
 
 func (n *Node) gauges(s *instrument.Set) {
 	s.GaugeFunc("ledger_entries", "Entries in this node's ledger.", func() float64 { return float64(n.feed.Size()) })
-	limited := []outcome.BreakerState{outcome.Throttled, outcome.Muted, outcome.Probation}
 	s.GaugeFuncs("fsm_agents_limited", "Agents whose breaker is not clear, by its state.", "breaker",
-		[]string{outcome.Throttled.String(), outcome.Muted.String(), outcome.Probation.String()}, func(i int) float64 { return n.limitedIn(limited[i]) })
+		[]string{outcome.Throttled.String(), outcome.Muted.String(), outcome.Probation.String()}, func(i int) float64 {
+			return measure(n.breakerCounts, func(c client.BreakerCounts) int64 { return int64([]int{c.Throttled, c.Muted, c.Probation}[i]) })()
+		})
 	s.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 { return float64(n.inForce().Version) })
-	version := func(of func(*client.StateVersionStatus) int64) func() float64 {
-		return func() float64 {
-			v, err := n.versionStatus()
-			if err != nil {
-				return -1
-			}
-			return float64(of(&v))
-		}
-	}
-	s.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v *client.StateVersionStatus) int64 { return v.InForce }))
-	s.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.", version(func(v *client.StateVersionStatus) int64 { return v.Known }))
+	version := func(of func(client.StateVersionStatus) int64) func() float64 { return measure(n.versionStatus, of) }
+	s.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v client.StateVersionStatus) int64 { return v.InForce }))
+	s.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.", version(func(v client.StateVersionStatus) int64 { return v.Known }))
 	s.GaugeFunc("fsm_state_version_waits", "Nodes and regions that the next state version waits for, on the leader.",
-		version(func(v *client.StateVersionStatus) int64 { return int64(len(v.WaitsFor)) }))
-	s.GaugeFunc("node_ready", "1 while the node can serve.", func() float64 {
-		if n.NotReady() == "" {
-			return 1
-		}
-		return 0
-	})
+		version(func(v client.StateVersionStatus) int64 { return int64(len(v.WaitsFor)) }))
+	s.Flag("node_ready", "1 while the node can serve.", func() bool { return n.NotReady() == "" })
 	s.GaugeFunc("node_peers_connected", "Peers connected.", func() float64 { return float64(len(n.host.Network().Peers())) })
-	s.GaugeFunc("disk_free_bytes", "Bytes free on the file system of the home, -1 if it does not say.", func() float64 {
-		free, err := region.FreeSpace(n.home.Dir)
+	free := func() (region.Space, error) { return region.FreeSpace(n.home.Dir) }
+	s.GaugeFunc("disk_free_bytes", "Bytes free on the file system of the home, -1 if it does not say.",
+		measure(free, func(s region.Space) int64 { return s.Bytes }))
+	s.GaugeFunc("disk_free_files", "Files (inodes) that can still be made on the file system of the home, -1 if it does not say.",
+		measure(free, func(s region.Space) uint64 { return s.Files }))
+}
+
+// measure returns the function of a gauge that shows a number from the result of read, or -1 if read fails.
+func measure[T any, N int64 | uint64](read func() (T, error), number func(T) N) func() float64 {
+	return func() float64 {
+		value, err := read()
 		if err != nil {
 			return -1
 		}
-		return float64(free.Bytes)
-	})
-	s.GaugeFunc("disk_free_files", "Files (inodes) that can still be made on the file system of the home, -1 if it does not say.", func() float64 {
-		free, err := region.FreeSpace(n.home.Dir)
-		if err != nil {
-			return -1
-		}
-		return float64(free.Files)
-	})
+		return float64(number(value))
+	}
 }
 
 // layerTimer measures the time spent in each layer. A state machine is in one layer at a time, on one goroutine.
@@ -191,26 +165,13 @@ func (m *metrics) committed(proofs int, took time.Duration) {
 
 func (m *metrics) turnedAway(proofs int) { m.overloaded.Add(float64(proofs)) }
 
-func (m *metrics) hooks() region.Hooks {
-	return region.Hooks{
-		RPCRefused: func(raft.ServerID, error) { m.refusedRPC.Inc() },
-		Leading: func(leading bool) {
-			m.leading.Set(0)
-			if leading {
-				m.leading.Set(1)
-			}
-		},
-		ClockOff: func(offset time.Duration) { m.clockOff.Set(offset.Seconds()) },
-		Snapshot: func(took time.Duration, err error) {
-			result := "ok"
-			if err != nil {
-				result = snapshotFailed
-			} else {
-				m.persist.Observe(took.Seconds())
-			}
-			m.snapshots.WithLabelValues(result).Inc()
-		},
+func (m *metrics) snapshotTaken(took time.Duration, err error) {
+	if err != nil {
+		m.snapshots.WithLabelValues(snapshotFailed).Inc()
+		return
 	}
+	m.snapshots.WithLabelValues("ok").Inc()
+	m.persist.Observe(took.Seconds())
 }
 
 // marketMetrics exports the region's market. Without a market there are no series.

@@ -6,16 +6,19 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/api"
+	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/attest/drive"
 	"github.com/bizra/bizra/consensus/follow"
@@ -38,18 +41,19 @@ type Node struct {
 	registry *prometheus.Registry
 	metrics  *metrics
 
-	host      host.Host
-	access    *p2p.Access
-	strangers *p2p.StrangerLimiter
-	peers     *p2p.PeerManager
-	state     *state
-	feed      *follow.Feed
-	queue     *submit.Queue
-	api       *api.Server
-	vitals    vitals
-	reached   reachability
-	traces    *traces // nil if there is no receiver of traces
-	listen    net.Listener
+	host         host.Host
+	access       *p2p.Access
+	strangers    *p2p.StrangerLimiter
+	peers        *p2p.PeerManager
+	state        *state
+	feed         *follow.Feed
+	queue        *submit.Queue
+	api          *api.Server
+	vitals       probe[vital]
+	reachability probe[client.VoterReach]
+	reachLimit   *rate.Limiter // of connections that other nodes make this one try
+	traces       *traces       // nil if there is no receiver of traces
+	listen       net.Listener
 
 	witnesses *witnesses // set before the HTTP API starts
 
@@ -78,13 +82,13 @@ type Node struct {
 	ctx              context.Context // ends with Close
 	cancel           context.CancelFunc
 	workers          sync.WaitGroup
-	peersTask        periodic.Task  // runs refreshPeers
-	waits            waitLog        // owned by peersTask
-	catchUpTask      periodic.Task  // runs until the voter has caught up once
-	caughtUp         atomic.Bool    // the voter has applied everything that was committed before it started
-	certificatesTask periodic.Task  // runs pollCertificates
-	lastAsked        peer.ID        // the node that was last asked for certificates; owned by certificatesTask
-	closers          []func() error // called by Close in reverse order
+	peersTask        periodic.Task // runs refreshPeers
+	waits            waitLog       // owned by peersTask
+	catchUpTask      periodic.Task // runs until the voter has caught up once
+	caughtUp         atomic.Bool   // the voter has applied everything that was committed before it started
+	certificatesTask periodic.Task // runs pollCertificates
+	lastAsked        peer.ID       // the node that was last asked for certificates; owned by certificatesTask
+	closers          closers
 
 	failOnce sync.Once
 	failed   chan struct{}
@@ -103,7 +107,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		return nil, withAdvice(cfg.Home, err)
 	}
 	n = &Node{cfg: cfg, home: home, log: cfg.Log.With("node", home.Identity.Name), started: time.Now(), registry: cfg.Env.Registry(),
-		state: &state{rules: cfg.Rules, openStore: cfg.Env.OpenStore, openMemberState: cfg.Env.OpenMemberState}, feed: follow.NewFeed(0), certificates: newCertificateTable(), reached: reachability{limit: rate.NewLimiter(reachPerSecond, reachBurst)}, failed: make(chan struct{})}
+		feed: follow.NewFeed(0), certificates: newCertificateTable(), reachLimit: rate.NewLimiter(reachPerSecond, reachBurst), failed: make(chan struct{})}
 	if err := checkAgent(home.Keys); err != nil {
 		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late", "error", err)
 	}
@@ -111,10 +115,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	if cfg.Traces.URL != "" {
 		n.traces = newTraces()
 	}
-	n.state.onDocument = n.adoptDocument
-	n.state.newObserver = func() fsm.Observer { return n.metrics.newLayerTimer() }
-	n.state.onApply = func(took time.Duration) { n.metrics.apply.Observe(took.Seconds()) }
-	n.state.onFatal = func(err error) { go n.fail(err) } // the caller may hold the store's locks
+	n.state = &state{node: n}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	defer func() {
 		if err != nil {
@@ -131,23 +132,31 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	return n, nil
 }
 
-// onClose registers a function that Close calls. The last one is called first.
-func (n *Node) onClose(f func() error) { n.closers = append(n.closers, f) }
+// closers has the functions that close the parts of something, in the order in which the parts were opened.
+type closers []func() error
 
-func (n *Node) startHost() error {
-	var err error
-	if n.access, err = p2p.NewAccess(p2p.AccessConfig{Region: n.home.Identity.Region, Raft: n.raftPeers, Client: n.isClient,
-		Foreign: n.foreignVoters, Directory: n.cfg.Env.Directory, Credential: n.cfg.Env.Credential, Logger: n.log}); err != nil {
-		return err
+func (c *closers) add(f func() error) { *c = append(*c, f) }
+
+// close calls each function once, the last one first.
+func (c *closers) close() (err error) {
+	for _, f := range slices.Backward(*c) {
+		err = errors.Join(err, f())
 	}
+	*c = nil
+	return err
+}
+
+func (n *Node) startHost() (err error) {
+	n.access = p2p.NewAccess(p2p.AccessConfig{Region: n.home.Identity.Region, Raft: n.raftPeers, Client: n.isClient,
+		Foreign: n.foreignVoters, Directory: n.cfg.Memo.Directory, Credential: n.cfg.Memo.Credential, Logger: n.log})
 	n.host, err = n.cfg.Env.NewHost(p2p.Config{Key: n.home.NodeKey, Listen: n.cfg.Listen, Announce: n.cfg.Announce, PortMap: n.cfg.PortMap,
 		Version: n.cfg.Version})
 	if err != nil {
 		return err
 	}
-	n.onClose(n.host.Close)
+	n.closers.add(n.host.Close)
 	n.strangers = p2p.NewStrangerLimiter(n.host, n.access)
-	n.onClose(n.strangers.Close)
+	n.closers.add(n.strangers.Close)
 	return nil
 }
 
@@ -163,9 +172,6 @@ func (n *Node) loadDocument(ctx context.Context) error {
 			return err
 		}
 		if err := n.home.SaveDocument(joined.Document); err != nil {
-			return err
-		}
-		if err := n.home.check(); err != nil {
 			return err
 		}
 	}
@@ -186,7 +192,7 @@ func (n *Node) startPeerManager() (err error) {
 	if err != nil {
 		return err
 	}
-	n.onClose(n.peers.Close)
+	n.closers.add(n.peers.Close)
 	return nil
 }
 
@@ -230,42 +236,31 @@ func (n *Node) fail(err error) {
 	})
 }
 
+func (n *Node) failUnlessClosing(err error) {
+	if n.ctx.Err() == nil {
+		n.fail(err)
+	}
+}
+
+func (n *Node) connected(p peer.ID) bool {
+	return n.host.Network().Connectedness(p) == network.Connected
+}
+
 // Close stops the node: HTTP requests first, then leadership, Raft, the state and the host. It waits for all goroutines.
 func (n *Node) Close() error {
 	n.cancel()
-	var errs []error
-	for i := len(n.closers) - 1; i >= 0; i-- {
-		errs = append(errs, n.closers[i]())
+	err := n.closers.close()
+	for _, task := range []*periodic.Task{&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versions.task, &n.chooser.task} {
+		task.Stop()
 	}
-	n.closers = nil
-	n.peersTask.Stop()
-	n.catchUpTask.Stop()
-	n.certificatesTask.Stop()
-	n.versions.task.Stop()
-	n.chooser.task.Stop()
 	n.workers.Wait()
-	return errors.Join(append(errs, n.home.unlock())...)
+	return errors.Join(err, n.home.unlock())
 }
 
 // Methods for programs that run a node in their own process.
 
 // Read calls fn with the node's state, which may be behind the region's.
-func (n *Node) Read(fn func(*fsm.View) error) error {
-	v, err := n.state.View()
-	if err != nil {
-		return err
-	}
-	return errors.Join(fn(v), v.Close())
-}
-
-// query reads a value from the node's state.
-func query[T any](n *Node, read func(*fsm.View) (T, error)) (value T, err error) {
-	err = n.Read(func(v *fsm.View) (err error) {
-		value, err = read(v)
-		return err
-	})
-	return value, err
-}
+func (n *Node) Read(fn func(*fsm.View) error) error { return fsm.WithView(n.state, fn) }
 
 // ReadCurrent calls fn with a state that has everything that the region acknowledged before the call.
 func (n *Node) ReadCurrent(ctx context.Context, fn func(*fsm.View) error) error {
@@ -289,13 +284,12 @@ func (n *Node) RaftStatus() region.Status {
 	return region.Status{Entries: n.feed.Size()}
 }
 
-// AttestStatus returns the status of attestation, or false on a member.
-func (n *Node) AttestStatus() (attest.Status, bool) {
-	d := n.attest.Load()
-	if d == nil {
-		return attest.Status{}, false
+// AttestStatus returns the status of attestation. On a member, it only has the certificates and evidence that arrived by gossip.
+func (n *Node) AttestStatus() attest.Status {
+	if d := n.attest.Load(); d != nil {
+		return d.Status()
 	}
-	return d.Status(), true
+	return n.certificates.status(n.Document(), n.home.Identity.Region)
 }
 
 // LocalStatus reports whether the node can reach other regions.

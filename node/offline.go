@@ -85,11 +85,8 @@ func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch stri
 		return err
 	}
 	defer func() { err = errors.Join(err, again.Close()) }()
-	if err := fsm.Check(ctx, st, cfg, progress); err != nil {
+	if report.Applied, err = checkState(ctx, st, cfg, progress); err != nil {
 		return fmt.Errorf("fsck: %w", err)
-	}
-	if report.Applied, err = appliedIndex(st, cfg); err != nil {
-		return err
 	}
 	if report.Rederived, err = fsm.Rederive(ctx, st, again, cfg, progress); err != nil {
 		return fmt.Errorf("fsck: %w", err)

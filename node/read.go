@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -64,38 +66,31 @@ func prefixOf(v *fsm.View, at int64) (x ledgerPrefix, err error) {
 	return x, err
 }
 
-func (n *Node) serveRead() error {
-	srv, err := p2p.Serve(n.host, n.access, p2p.ProtocolRead, p2p.Limits{RequestBytesMax: 1 << 10, ResponseBytesMax: 1 << 10, Timeout: readAttemptTimeout, PerPeerMax: 64, PerPeerBurst: 64},
-		func(ctx context.Context, _ peer.ID, req *readRequest) (*readResponse, error) {
-			if req.Version != readVersion {
-				return nil, &p2p.Fault{Code: "version", Detail: fmt.Sprintf("version %d of the read request is not supported: this node supports version %d", req.Version, readVersion)}
-			}
-			r := n.region.Load()
-			if r == nil || req.Size < 0 {
-				return &readResponse{}, nil
-			}
-			x, err := ownPrefix(ctx, r, req)
-			if err != nil {
-				return &readResponse{Leader: string(r.LeaderID())}, nil //nolint:nilerr // that it does not lead is the answer
-			}
-			return &readResponse{Total: x.total, Leads: true, Size: x.size, Root: x.root[:]}, nil
-		})
-	if err != nil {
-		return err
+func (n *Node) serveRead() *p2p.Server {
+	limits := p2p.Limits{RequestBytesMax: 1 << 10, ResponseBytesMax: 1 << 10, Timeout: readAttemptTimeout, PerPeerMax: 64, PerPeerBurst: 64}
+	return p2p.Serve(n.host, n.access, p2p.ProtocolRead, limits, n.answerRead)
+}
+
+func (n *Node) answerRead(ctx context.Context, _ peer.ID, req *readRequest) (*readResponse, error) {
+	if req.Version != readVersion {
+		return nil, &p2p.Fault{Code: "version", Detail: fmt.Sprintf("version %d of the read request is not supported: this node supports version %d", req.Version, readVersion)}
 	}
-	n.onClose(srv.Close)
-	return nil
+	r := n.region.Load()
+	if r == nil || req.Size < 0 {
+		return &readResponse{}, nil
+	}
+	x, err := ownPrefix(ctx, r, req)
+	if err != nil {
+		return &readResponse{Leader: string(r.LeaderID())}, nil //nolint:nilerr // the answer says that this node does not lead
+	}
+	return &readResponse{Total: x.total, Leads: true, Size: x.size, Root: x.root[:]}, nil
 }
 
 // ownPrefix reads the prefix on this voter. It must lead, unless req.Applied is set.
 func ownPrefix(ctx context.Context, r *region.Region, req *readRequest) (x ledgerPrefix, err error) {
-	read := func(s region.StateMachine) error {
-		v, err := s.View()
-		if err != nil {
-			return err
-		}
-		x, err = prefixOf(v, req.Size)
-		return errors.Join(err, v.Close())
+	read := func(s region.StateMachine) (err error) {
+		x, err = fsm.Query(s, func(v *fsm.View) (ledgerPrefix, error) { return prefixOf(v, req.Size) })
+		return err
 	}
 	if req.Applied {
 		err = r.ReadStale(read)
@@ -271,24 +266,20 @@ func (n *Node) readTarget(hint string, try int) (peer.ID, error) {
 }
 
 // voterPeers returns the other voters of the region that this node knows.
-func (n *Node) voterPeers() []peer.ID {
-	var ids []peer.ID
+func (n *Node) voterPeers() (ids []peer.ID) {
 	if p, ok := n.raftPeers(); ok {
-		for id := range p.Voters {
-			if id != n.host.ID() {
-				ids = append(ids, id)
-			}
-		}
-		return ids
-	}
-	if own, ok := n.Document().Region(n.home.Identity.Region); ok {
+		ids = slices.Collect(maps.Keys(p.Voters))
+	} else if own, ok := n.Document().Region(n.home.Identity.Region); ok {
 		for _, v := range own.Voters {
-			if id, err := p2p.PeerID(v.NodeKey); err == nil && id != n.host.ID() {
-				ids = append(ids, id)
-			}
+			ids = append(ids, p2p.PeerID(v.NodeKey))
 		}
 	}
-	return ids
+	return n.others(ids)
+}
+
+// others removes this node from a list.
+func (n *Node) others(ids []peer.ID) []peer.ID {
+	return slices.DeleteFunc(ids, func(id peer.ID) bool { return id == n.host.ID() })
 }
 
 // awaitSize waits until this node has applied size entries.
@@ -320,6 +311,6 @@ func (n *Node) isClient(p peer.ID) bool {
 	if own.IsOperator(key) || doc.Constitution.Limits.OpenRegistration {
 		return true
 	}
-	a, err := query(n, func(v *fsm.View) (*fsm.Agent, error) { return v.AgentByKey(key) })
+	a, err := fsm.Query(n.state, func(v *fsm.View) (*fsm.Agent, error) { return v.AgentByKey(key) })
 	return err == nil && a.RevokedMillis == 0 && a.PublicKey == key
 }

@@ -10,13 +10,13 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/follow"
@@ -60,7 +60,7 @@ type Recovery struct {
 	machine *fsm.Machine
 	log     *slog.Logger
 	texts   string
-	closers []func() error
+	closers closers
 
 	cosigners []pci.Signer // further operators who must sign
 
@@ -102,7 +102,7 @@ func OpenRecovery(ctx context.Context, cfg RecoveryConfig) (r *Recovery, err err
 	if err != nil {
 		return nil, err
 	}
-	r = &Recovery{home: home, log: cfg.Log, texts: cfg.Texts, closers: []func() error{home.unlock}}
+	r = &Recovery{home: home, log: cfg.Log, texts: cfg.Texts, closers: closers{home.unlock}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(fmt.Errorf("recover the region: %w", err), r.Close())
@@ -126,28 +126,25 @@ func OpenRecovery(ctx context.Context, cfg RecoveryConfig) (r *Recovery, err err
 	return r, err
 }
 
-func (r *Recovery) open() error {
-	id, err := p2p.PeerID(r.home.NodeKey.Public())
-	if err != nil {
-		return err
-	}
+func (r *Recovery) open() (err error) {
+	id := raft.ServerID(p2p.PeerID(r.home.NodeKey.Public()).String())
 	if r.home.Votes() {
-		r.raft, err = region.OpenRecovery(r.home.Dir, raft.ServerID(id.String()), copyStore, r.log)
+		r.raft, err = region.OpenRecovery(r.home.Dir, id, copyStore, r.log)
 	} else {
-		r.raft, err = region.OpenMemberRecovery(r.home.Dir, r.home.path(folderFollow), raft.ServerID(id.String()), copyStore, r.log)
+		r.raft, err = region.OpenMemberRecovery(r.home.Dir, r.home.path(folderFollow), id, copyStore, r.log)
 	}
 	if err != nil {
 		return err
 	}
-	r.closers = append(r.closers, r.raft.Close)
+	r.closers.add(r.raft.Close)
 	if r.store, err = pebblestore.Open(r.raft.Dir, pebblestore.Options{Series: fsm.Series(), Logger: r.log}); err != nil {
 		return err
 	}
-	r.closers = append(r.closers, func() error { return r.store.Close() })
+	r.closers.add(r.store.Close)
 	if r.machine, err = fsm.Open(r.store, fsm.Config{Region: r.home.Identity.Region, Own: r.home.Document}); err != nil {
 		return err
 	}
-	r.closers = append(r.closers, r.machine.Close)
+	r.closers.add(r.machine.Close)
 	r.Report.Own = r.machine.Size()
 	if r.Report.Own == 0 {
 		return errors.New("this home has no ledger to continue with")
@@ -169,36 +166,32 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 	if r.host, err = p2p.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
 		return err
 	}
-	r.closers = append(r.closers, r.host.Close)
+	r.closers.add(r.host.Close)
 	asker := link.Asker{Host: r.host, Region: r.home.Identity.Region, Timeout: recoveryAskTimeout, OnStatus: func(peer.ID, *link.Status) {}}
 	voters, err := r.findNodes(join)
 	if err != nil {
 		return err
 	}
-	var asking sync.WaitGroup
-	places := make(chan struct{}, recoveryAsksMax)
+	var asking errgroup.Group
+	asking.SetLimit(recoveryAsksMax)
 	alive := make([]bool, len(r.Report.Nodes))
 	for i := range r.Report.Nodes {
-		asking.Go(func() {
-			places <- struct{}{}
-			defer func() { <-places }()
+		asking.Go(func() error {
 			n := &r.Report.Nodes[i]
 			r.introduce(ctx, n.id)
-			s, err := asker.Status(ctx, n.id)
-			if errors.Is(err, p2p.ErrCallRefused) {
+			switch s, err := asker.Status(ctx, n.id); {
+			case errors.Is(err, p2p.ErrCallRefused):
 				n.Error, alive[i] = "it runs, but does not know this node", n.Votes
-				return
-			}
-			if err != nil {
+			case err != nil:
 				n.Error = "it does not answer"
 				r.log.Debug("a node does not answer", "peer", n.id, "error", err)
-				return
+			default:
+				n.Entries, alive[i] = s.Entries, n.Votes && s.Role != "" && s.Role != raft.Shutdown.String()
 			}
-			n.Entries, alive[i] = s.Entries, n.Votes && s.Role != "" && s.Role != raft.Shutdown.String()
+			return ctx.Err()
 		})
 	}
-	asking.Wait()
-	if err := ctx.Err(); err != nil {
+	if asking.Wait() != nil {
 		return context.Cause(ctx)
 	}
 	names := []string{}
@@ -242,21 +235,14 @@ func (r *Recovery) findNodes(join []string) (voters int, err error) {
 			r.Report.Nodes = append(r.Report.Nodes, RecoveryNode{Name: name, Votes: votes, id: id})
 		}
 	}
-	v, err := r.machine.View()
+	active, err := fsm.Query(r.machine, (*fsm.View).Voters)
 	if err != nil {
-		return 0, err
-	}
-	active, err := v.Voters()
-	if err := errors.Join(err, v.Close()); err != nil {
 		return 0, err
 	}
 	own, _ := r.home.Document.Region(r.home.Identity.Region)
 	learn := addressRecorder(r.host)
 	for _, voter := range active {
-		id, err := p2p.PeerID(voter.NodeKey)
-		if err != nil {
-			return 0, err
-		}
+		id := p2p.PeerID(voter.NodeKey)
 		learn(id, voter.Addresses)
 		for _, listed := range own.Voters {
 			if listed.NodeKey == voter.NodeKey {
@@ -318,7 +304,7 @@ func (r *Recovery) otherRegions() map[string][]peer.ID {
 	voters, learn := map[string][]peer.ID{}, addressRecorder(r.host)
 	for _, other := range r.home.Document.Regions {
 		for _, v := range other.Voters {
-			if id, err := p2p.PeerID(v.NodeKey); err == nil && other.Name != r.home.Identity.Region {
+			if id := p2p.PeerID(v.NodeKey); other.Name != r.home.Identity.Region {
 				learn(id, v.Addresses)
 				voters[other.Name] = append(voters[other.Name], id)
 			}
@@ -543,11 +529,4 @@ func (r *Recovery) apply(command []byte) (index uint64, rec fsm.Receipt, err err
 }
 
 // Close ends the recovery. Without [Recovery.Commit], nothing has changed.
-func (r *Recovery) Close() error {
-	var errs []error
-	for i := len(r.closers) - 1; i >= 0; i-- {
-		errs = append(errs, r.closers[i]())
-	}
-	r.closers = nil
-	return errors.Join(errs...)
-}
+func (r *Recovery) Close() error { return r.closers.close() }

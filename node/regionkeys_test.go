@@ -176,10 +176,8 @@ func TestLostRegionKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	access, err := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-	if err == nil {
-		err = access.SetDocument(fed.Document)
-	}
+	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
+	err = access.SetDocument(fed.Document)
 	path := filepath.Join(dir, FileCosignKey)
 	if err := errors.Join(err, os.Remove(path)); err != nil {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 )
@@ -46,57 +47,44 @@ func (n *Node) startReplica() error {
 
 // newRegion creates the voter's Raft without starting it.
 func (n *Node) newRegion() (*region.Region, error) {
-	document := n.Document()
-	own, ok := document.Region(n.home.Identity.Region)
-	if !ok {
-		return nil, fmt.Errorf("the federation document has no region %q", n.home.Identity.Region)
+	own, err := n.ownRegion()
+	if err != nil {
+		return nil, err
 	}
 	cfg := n.cfg.Raft
-	cfg.Home, cfg.Document, cfg.Logger = n.home.Dir, document.Canonical(), n.log
+	cfg.Home, cfg.Document, cfg.Logger = n.home.Dir, n.Document().Canonical(), n.log
 	cfg.Network = region.HostNetwork(n.host, n.access)
 	for _, v := range own.Voters {
-		id, err := p2p.PeerID(v.NodeKey)
-		if err != nil {
-			return nil, err
-		}
-		cfg.Founders = append(cfg.Founders, raft.ServerID(id.String()))
+		cfg.Founders = append(cfg.Founders, raft.ServerID(p2p.PeerID(v.NodeKey).String()))
 	}
 	cfg.OpenState = func(dir string) (region.StateMachine, error) {
-		o, err := n.state.open(dir, own.Name, n.log, n.Document())
+		o, err := n.state.open(dir)
 		if err != nil {
 			return nil, err
 		}
-		n.restoreCertificate(o)
-		n.onAdvance(o.Size(), true)
 		if d := n.attest.Load(); d != nil {
 			d.Restored() // the state comes from a snapshot
 		}
 		return o, nil
 	}
-	cfg.VerifyState = func(ctx context.Context, dir string, progress fsm.Progress) (uint64, error) {
-		return n.state.verify(ctx, dir, n.Document(), own.Name, n.log, progress)
-	}
-	cfg.AskPeer, cfg.Wall = n.asker.Peer, n.cfg.Env.Wall
+	cfg.VerifyState, cfg.AskPeer, cfg.Wall = n.state.verify, n.asker.Peer, n.cfg.Env.Wall
 	cfg.OnFailure, cfg.OnApplied, cfg.KnownVoter, cfg.MayVote = n.fail, n.onApplied, n.knownVoter, n.mayVote
 	cfg.PeerText = n.peerText
-	cfg.Hooks = n.hooks()
+	cfg.Hooks = region.Hooks{Leading: n.onLeading, Snapshot: n.metrics.snapshotTaken,
+		RPCRefused: func(raft.ServerID, error) { n.metrics.refusedRPC.Inc() },
+		ClockOff:   func(offset time.Duration) { n.metrics.clockOff.Set(offset.Seconds()) }}
 	return region.New(cfg)
 }
 
-// hooks returns the hooks of the metrics, which also update the copies and the throttled agents when leadership changes.
-func (n *Node) hooks() region.Hooks {
-	h := n.metrics.hooks()
-	count := h.Leading
-	h.Leading = func(leading bool) {
-		count(leading)
-		if c := n.copies.Load(); c != nil {
-			c.SetStandby(!leading && n.usesStandbys())
-		}
-		if leading {
-			n.throttle()
-		}
+// onLeading is called when this node gains or loses leadership.
+func (n *Node) onLeading(leading bool) {
+	n.metrics.leading.Set(instrument.Bool(leading))
+	if c := n.copies.Load(); c != nil {
+		c.SetStandby(!leading && n.usesStandbys())
 	}
-	return h
+	if leading {
+		n.throttle()
+	}
 }
 
 const catchUpEvery = 100 * time.Millisecond // until the voter has caught up for the first time
@@ -110,10 +98,9 @@ func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
 		n.caughtUp.Store(true)
 		return periodic.Done
 	})
-	if !n.startRaft(r, start) {
-		return
+	if n.startRaft(r, start) {
+		n.startVoterDuties(r)
 	}
-	n.startVoterDuties(r)
 }
 
 // startRaft starts Raft unless the node is closing. A region must not be closed while it starts.
@@ -128,8 +115,8 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 		n.region.Store(r)
 		err = start(n.ctx)
 	}
-	if err != nil && n.ctx.Err() == nil {
-		n.fail(err)
+	if err != nil {
+		n.failUnlessClosing(err)
 	}
 	return err == nil
 }
@@ -231,20 +218,14 @@ func (n *Node) readRaftPeers() (p2p.RaftPeers, bool) {
 		}
 	}
 	// A voter that an operator added may lead before this node has the new configuration.
-	for _, id := range n.desiredVoterIDs() {
-		if !slices.Contains(voters, id) {
-			voters = append(voters, id)
-		}
-	}
+	voters = append(voters, n.desiredVoterIDs()...)
 	return p2p.NewRaftPeers(voters, others), len(voters) > 0
 }
 
 // desiredVoterIDs returns the voters that the ledger lists. There are none before the first entry.
 func (n *Node) desiredVoterIDs() (ids []peer.ID) {
 	for _, v := range n.desiredVoters() {
-		if id, err := p2p.PeerID(v.NodeKey); err == nil { // checked when the entry was made
-			ids = append(ids, id)
-		}
+		ids = append(ids, p2p.PeerID(v.NodeKey))
 	}
 	return ids
 }
@@ -302,7 +283,7 @@ func (n *Node) serveKeys() error {
 	if err != nil {
 		return err
 	}
-	n.onClose(srv.Close)
+	n.closers.add(srv.Close)
 	return nil
 }
 
@@ -314,18 +295,13 @@ func (n *Node) raftHome() (link.RaftHome, error) {
 	r := n.region.Load()
 	if r == nil {
 		_, err := os.Stat(n.home.path(folderRaft))
-		switch {
-		case os.IsNotExist(err):
+		if os.IsNotExist(err) {
 			return link.RaftNone, nil
-		case err != nil:
-			return link.RaftUnknown, err
 		}
-		return link.RaftUnknown, nil
+		return link.RaftUnknown, err
 	}
-	for _, s := range r.Configuration().Servers {
-		if s.ID == r.ID() && s.Suffrage == raft.Voter {
-			return link.RaftVoted, nil
-		}
+	if slices.Contains(link.RaftVoters(r.Configuration()), n.host.ID()) {
+		return link.RaftVoted, nil
 	}
 	return link.RaftAdded, nil
 }

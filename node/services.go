@@ -28,29 +28,18 @@ func (n *Node) startServices() (err error) {
 	if err != nil {
 		return err
 	}
-	n.onClose(status.Close)
-	if err := n.serveRead(); err != nil {
-		return err
-	}
-	entries, err := follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age}, Copy: n.copySource,
-		Metrics: n.registry, Logger: n.log})
-	if err != nil {
-		return err
-	}
-	n.onClose(entries.Close)
-	n.queue, err = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.voterPeers, Recorded: n.firstReceipt,
+	n.closers.add(status.Close)
+	n.closers.add(n.serveRead().Close)
+	n.closers.add(follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
+		Copy: n.copySource, Metrics: n.registry, Logger: n.log}).Close)
+	n.queue = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.voterPeers, Recorded: n.firstReceipt,
 		Committed: n.metrics.committed, Overloaded: n.metrics.turnedAway, Traces: n.traces.recorder()})
-	if err != nil {
-		return err
-	}
-	n.onClose(n.queue.Close)
-	if err := n.serveCertificates(); err != nil {
-		return err
-	}
+	n.closers.add(n.queue.Close)
+	n.closers.add(n.serveCertificates().Close)
 	if err := n.serveKeys(); err != nil {
 		return err
 	}
-	n.onClose(n.closeReplica)
+	n.closers.add(n.closeReplica)
 	return nil
 }
 
@@ -101,7 +90,7 @@ func (n *Node) proposer() submit.Region {
 }
 
 func (n *Node) firstReceipt(digest [32]byte) (fsm.Receipt, error) {
-	return query(n, func(v *fsm.View) (fsm.Receipt, error) { return v.Receipt(digest) })
+	return fsm.Query(n.state, func(v *fsm.View) (fsm.Receipt, error) { return v.Receipt(digest) })
 }
 
 // throttle updates the queue's list of agents that the region limits.
@@ -133,7 +122,7 @@ func (n *Node) age() time.Duration {
 		return time.Since(r.Status().LastContact)
 	}
 	if m := n.member.Load(); m != nil {
-		return m.follower.Age()
+		return m.follower.Status().Age
 	}
 	// The node is starting. With a lower age, starting members could follow each other in a circle that contains no
 	// voter.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"time"
 
@@ -24,16 +23,9 @@ const stateMemTableBytes = 64 << 20
 
 // state holds the current state machine. Raft replaces it with a snapshot; the old store stays open until its views are closed.
 type state struct {
-	rules           []fsm.Rules // see [Config]
-	openStore       func(dir string, o pebblestore.Options) (store.Store, error)
-	openMemberState func(dir string, o pebblestore.Options, cfg fsm.Config) (MemberState, error)
-	onFatal         func(error)         // called when a store no longer knows what is on its disk
-	onApply         func(time.Duration) // called with the duration of each Apply
-	newObserver     func() fsm.Observer // creates the observer of one machine's layers
-	// onDocument gets the document in force when the state is opened and when it changes, on the goroutine that applies.
-	onDocument func(*federation.Document)
-	mu         sync.Mutex
-	current    *sharedMachine
+	node    *Node
+	mu      sync.Mutex
+	current *sharedMachine // nil while there is none
 }
 
 // sharedMachine is a state machine with its store. It counts its views.
@@ -41,11 +33,8 @@ type sharedMachine struct {
 	region.StateMachine // nil on a member
 	machine             readableMachine
 	owner               *state
-	reported            *federation.Document // the last document passed to onDocument; owned by the goroutine that applies
-
-	mu     sync.Mutex
-	closed bool
-	views  sync.WaitGroup // grows only under mu, and not after Close
+	reported            *federation.Document // the last document passed to adoptDocument; owned by the goroutine that applies
+	views               sync.WaitGroup       // grows only under the owner's mutex, while this machine is the current one
 }
 
 type readableMachine interface {
@@ -58,49 +47,73 @@ type readableMachine interface {
 var errNoState = errors.New("the state is being replaced or is closed")
 
 // open opens a voter's state and makes it the current one.
-func (s *state) open(dir, regionName string, log *slog.Logger, own *federation.Document) (*sharedMachine, error) {
-	st, err := s.openStore(dir, pebblestore.Options{Series: fsm.Series(), MemTableBytes: stateMemTableBytes, Logger: log, OnFatal: s.onFatal})
+func (s *state) open(dir string) (*sharedMachine, error) {
+	st, err := s.node.cfg.Env.OpenStore(dir, s.storeOptions(stateMemTableBytes))
 	if err != nil {
 		return nil, err
 	}
-	m, err := fsm.Open(st, fsm.Config{Region: regionName, Own: own, Observer: s.newObserver(), Rules: s.rules})
+	m, err := fsm.Open(st, s.machineConfig())
 	if err != nil {
 		return nil, errors.Join(err, st.Close())
 	}
 	stored := &fsm.Stored{Machine: m, Store: st}
-	return s.setCurrent(&sharedMachine{StateMachine: stored, machine: stored}), nil
+	return s.setCurrent(&sharedMachine{StateMachine: stored, machine: stored}, m.Size()), nil
 }
 
 // openMember opens a member's state and makes it the current one.
-func (s *state) openMember(dir, regionName string, log *slog.Logger, own *federation.Document) (*sharedMachine, MemberState, error) {
-	f, err := s.openMemberState(dir, pebblestore.Options{Series: fsm.Series(), Logger: log, OnFatal: s.onFatal}, fsm.Config{Region: regionName, Own: own, Observer: s.newObserver(), Rules: s.rules})
+func (s *state) openMember(dir string) (*sharedMachine, MemberState, error) {
+	m, err := s.node.cfg.Env.OpenMemberState(dir, s.storeOptions(0), s.machineConfig())
 	if err != nil {
 		return nil, nil, err
 	}
-	return s.setCurrent(&sharedMachine{machine: f}), f, nil
+	return s.setCurrent(&sharedMachine{machine: m}, m.Size()), m, nil
 }
 
-func (s *state) setCurrent(o *sharedMachine) *sharedMachine {
+func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
+	onFatal := func(err error) { go s.node.fail(err) } // the caller may hold the store's locks
+	return pebblestore.Options{Series: fsm.Series(), MemTableBytes: memTableBytes, Logger: s.node.log, OnFatal: onFatal}
+}
+
+func (s *state) machineConfig() fsm.Config {
+	n := s.node
+	return fsm.Config{Region: n.home.Identity.Region, Own: n.Document(), Observer: s.node.metrics.newLayerTimer(), Rules: n.cfg.Rules}
+}
+
+// setCurrent makes a machine with size entries the current one, and updates the node from it.
+func (s *state) setCurrent(o *sharedMachine, size int64) *sharedMachine {
 	o.owner = s
 	s.mu.Lock()
 	s.current = o
 	s.mu.Unlock()
 	o.reportDocument()
+	s.node.restoreCertificate()
+	s.node.onAdvance(size, true)
 	return o
 }
 
-// reportDocument calls onDocument if the document in force has changed.
+// acquire returns the current machine. It stays open until the caller calls views.Done.
+func (s *state) acquire() (*sharedMachine, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.current == nil {
+		return nil, errNoState
+	}
+	s.current.views.Add(1)
+	return s.current, nil
+}
+
+// reportDocument calls adoptDocument if the document in force has changed.
 func (o *sharedMachine) reportDocument() {
 	if d := o.machine.InForce(); d != nil && d != o.reported {
 		o.reported = d
-		o.owner.onDocument(d)
+		o.owner.node.adoptDocument(d)
 	}
 }
 
 func (o *sharedMachine) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 	start := time.Now()
 	results, err := o.StateMachine.Apply(cmds)
-	o.owner.onApply(time.Since(start))
+	o.owner.node.metrics.apply.Observe(time.Since(start).Seconds())
 	if err == nil {
 		o.reportDocument()
 	}
@@ -109,15 +122,12 @@ func (o *sharedMachine) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 
 func (o *sharedMachine) Close() error {
 	o.owner.mu.Lock()
-	if o.owner.current == o {
+	open := o.owner.current == o
+	if open {
 		o.owner.current = nil
 	}
 	o.owner.mu.Unlock()
-	o.mu.Lock()
-	again := o.closed
-	o.closed = true
-	o.mu.Unlock()
-	if again {
+	if !open {
 		return nil
 	}
 	idle := make(chan struct{})
@@ -133,25 +143,12 @@ func (o *sharedMachine) Close() error {
 	return o.machine.Close()
 }
 
-func (s *state) View() (*fsm.View, error) {
-	s.mu.Lock()
-	o := s.current
-	s.mu.Unlock()
-	if o == nil {
-		return nil, errNoState
-	}
-	return o.View()
-}
-
 // View opens a view. The store stays open until the view is closed.
-func (o *sharedMachine) View() (*fsm.View, error) {
-	o.mu.Lock()
-	if o.closed {
-		o.mu.Unlock()
-		return nil, errNoState
+func (s *state) View() (*fsm.View, error) {
+	o, err := s.acquire()
+	if err != nil {
+		return nil, err
 	}
-	o.views.Add(1)
-	o.mu.Unlock()
 	v, err := o.machine.View()
 	if err != nil {
 		o.views.Done()
@@ -161,25 +158,30 @@ func (o *sharedMachine) View() (*fsm.View, error) {
 	return v, nil
 }
 
+// View opens a view. The store stays open until the view is closed.
+func (o *sharedMachine) View() (*fsm.View, error) { return o.owner.View() }
+
 // verify checks a state that another voter has sent, before it is installed.
-func (s *state) verify(ctx context.Context, dir string, own *federation.Document, regionName string, log *slog.Logger,
-	progress fsm.Progress) (applied uint64, err error) {
-	st, err := s.openStore(dir, pebblestore.Options{Series: fsm.Series(), Logger: log})
+func (s *state) verify(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error) {
+	st, err := s.node.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), Logger: s.node.log})
 	if err != nil {
 		return 0, err
 	}
-	err = fsm.Check(ctx, st, fsm.Config{Region: regionName, Own: own, Rules: s.rules}, progress)
-	if err == nil {
-		applied, err = appliedIndex(st, fsm.Config{Region: regionName, Rules: s.rules})
-	}
+	cfg := s.machineConfig()
+	cfg.Observer = nil
+	applied, err = checkState(ctx, st, cfg, progress)
 	return applied, errors.Join(err, st.Close())
 }
 
-func appliedIndex(st store.Store, cfg fsm.Config) (uint64, error) {
+// checkState verifies a state and returns its last Raft index.
+func checkState(ctx context.Context, st store.Store, cfg fsm.Config, progress fsm.Progress) (applied uint64, err error) {
+	if err := fsm.Check(ctx, st, cfg, progress); err != nil {
+		return 0, err
+	}
 	m, err := fsm.Open(st, cfg)
 	if err != nil {
 		return 0, err
 	}
-	index, _ := m.AppliedIndex()
-	return index, m.Close()
+	applied, _ = m.AppliedIndex()
+	return applied, m.Close()
 }

@@ -10,12 +10,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/link"
+	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/outcome"
@@ -37,25 +36,35 @@ func (d nodeNames) of(id string) (key, name string) {
 
 func (n *Node) names() nodeNames {
 	d := nodeNames{}
-	add := func(v federation.Voter) {
-		if id, err := p2p.PeerID(v.NodeKey); err == nil { // the key was checked before
-			d[id.String()] = v
-		}
-	}
 	for _, r := range n.Document().Regions {
 		for _, v := range r.Voters {
-			add(v)
+			d[p2p.PeerID(v.NodeKey).String()] = v
 		}
 	}
 	for _, v := range n.desiredVoters() {
-		add(federation.Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses})
+		d[p2p.PeerID(v.NodeKey).String()] = federation.Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses}
 	}
 	return d
 }
 
+// voter returns the status of a voter as far as the names know it.
+func (d nodeNames) voter(id, suffrage string) client.VoterStatus {
+	key, name := d.of(id)
+	return client.VoterStatus{Name: name, NodeKey: key, PeerID: id, Suffrage: suffrage, Addresses: append([]string{}, d[id].Addresses...)}
+}
+
+func (n *Node) breakerCounts() (c client.BreakerCounts, err error) {
+	limited, err := n.limitedAgents()
+	count := make(map[outcome.BreakerState]int)
+	for _, l := range limited {
+		count[l.Breaker]++
+	}
+	return client.BreakerCounts{Throttled: count[outcome.Throttled], Muted: count[outcome.Muted], Probation: count[outcome.Probation]}, err
+}
+
 // desiredVoters returns the voters that the ledger lists, or none if it cannot be read.
 func (n *Node) desiredVoters() []fsm.Voter {
-	voters, _ := query(n, (*fsm.View).Voters)
+	voters, _ := fsm.Query(n.state, (*fsm.View).Voters)
 	return voters
 }
 
@@ -76,52 +85,25 @@ func (n *Node) Status() (*client.Status, error) {
 		leader, _ := names.of(string(st.Leader))
 		s.Raft = client.RaftStatus{State: strings.ToLower(st.Role), Term: st.Term, Leader: leader, LastIndex: st.LastIndex,
 			CommitIndex: st.CommitIndex, AppliedIndex: st.AppliedIndex, Receiving: st.Receiving}
-		s.Voters = n.voterStatus(names, st.Servers, string(st.Leader))
+		s.Voters = n.voterStatus(names, st, s.Removed)
 		if st.Free != nil {
 			s.Disk = &client.DiskStatus{FreeBytes: st.Free.Bytes, FreeFiles: st.Free.Files, MinBytes: st.DiskFreeMin, Low: st.DiskLow}
 		}
 	} else {
 		s.Raft.State = "none"
-		for _, v := range n.desiredVoters() {
-			id, err := p2p.PeerID(v.NodeKey)
-			if err != nil {
-				return nil, err
-			}
-			s.Voters = append(s.Voters, client.VoterStatus{Name: v.Name, NodeKey: federation.Key(v.NodeKey).String(), PeerID: id.String(),
-				Suffrage: client.RoleVoter, Addresses: append([]string{}, v.Addresses...)})
+		for _, id := range n.desiredVoterIDs() {
+			s.Voters = append(s.Voters, names.voter(id.String(), client.RoleVoter))
 		}
 	}
 	s.Regions = n.regionStatus()
-	var err error
-	s.StateVersion, err = n.versionStatus()
-	return s, errors.Join(err, n.ledgerStatus(&s.Ledger), n.breakerStatus(&s.Breakers), n.attestationStatus(s))
+	var err1, err2 error
+	s.StateVersion, err1 = n.versionStatus()
+	s.Breakers, err2 = n.breakerCounts()
+	return s, errors.Join(err1, err2, n.ledgerStatus(&s.Ledger), n.attestationStatus(s))
 }
 
 // limitedAgentsMax limits the agents that a node counts and throttles itself.
 const limitedAgentsMax = 10_000
-
-func (n *Node) countLimited() (map[outcome.BreakerState]int, error) {
-	limited, err := n.limitedAgents()
-	count := make(map[outcome.BreakerState]int)
-	for _, l := range limited {
-		count[l.Breaker]++
-	}
-	return count, err
-}
-
-func (n *Node) breakerStatus(c *client.BreakerCounts) error {
-	count, err := n.countLimited()
-	*c = client.BreakerCounts{Throttled: count[outcome.Throttled], Muted: count[outcome.Muted], Probation: count[outcome.Probation]}
-	return err
-}
-
-func (n *Node) limitedIn(b outcome.BreakerState) float64 {
-	count, err := n.countLimited()
-	if err != nil {
-		return -1
-	}
-	return float64(count[b])
-}
 
 func (n *Node) limitedAgents() (limited []fsm.Limited, err error) {
 	err = n.readIfOpen(func(v *fsm.View) (err error) {
@@ -131,41 +113,29 @@ func (n *Node) limitedAgents() (limited []fsm.Limited, err error) {
 	return limited, err
 }
 
-func (n *Node) voterStatus(names nodeNames, servers []raft.Server, leader string) []client.VoterStatus {
+// voterStatus lists the nodes in Raft's configuration, and then the voters that have not joined it yet, so that an operator can
+// replace one that never does. The leader adds why a change is not done.
+func (n *Node) voterStatus(names nodeNames, st region.Status, removed bool) []client.VoterStatus {
 	list := []client.VoterStatus{}
-	r := n.region.Load()
-	removed := r != nil && n.wasRemoved(r) // this voter may never receive the Raft configuration that removes it
-	for _, srv := range servers {
-		id := string(srv.ID)
-		if removed && id == n.host.ID().String() {
-			continue
+	for _, srv := range st.Servers {
+		if removed && string(srv.ID) == n.host.ID().String() {
+			continue // this voter may never receive the Raft configuration that removes it
 		}
-		key, name := names.of(id)
-		list = append(list, client.VoterStatus{Name: name, NodeKey: key, PeerID: id, Suffrage: strings.ToLower(srv.Suffrage.String()),
-			Leader: id == leader, Addresses: append([]string{}, names[id].Addresses...)})
+		v := names.voter(string(srv.ID), strings.ToLower(srv.Suffrage.String()))
+		v.Leader = srv.ID == st.Leader
+		list = append(list, v)
 	}
-	return n.addPendingVoters(list)
-}
-
-// addPendingVoters adds the voters that have not joined Raft yet, with the reason, so that an operator can replace them.
-func (n *Node) addPendingVoters(list []client.VoterStatus) []client.VoterStatus {
-	v := n.voters.Load()
-	if v == nil {
+	voters := n.voters.Load()
+	if voters == nil {
 		return list
 	}
-	progress, err := v.Progress(n.ctx)
-	if err != nil {
-		return list // there is no state yet
-	}
-	for _, p := range progress.Nodes {
-		i := slices.IndexFunc(list, func(s client.VoterStatus) bool { return s.PeerID == p.Peer.String() })
-		switch {
-		case i >= 0:
-			list[i].Detail = p.Detail
-		case p.Stage == link.StageToAdd:
-			list = append(list, client.VoterStatus{Name: p.Name, NodeKey: p.NodeKey.String(), PeerID: p.Peer.String(),
-				Suffrage: client.SuffrageAwaited, Addresses: []string{}, Detail: p.Detail})
+	for _, id := range n.desiredVoterIDs() {
+		if !slices.ContainsFunc(list, func(v client.VoterStatus) bool { return v.PeerID == id.String() }) {
+			list = append(list, names.voter(id.String(), client.SuffrageAwaited))
 		}
+	}
+	for i := range list {
+		list[i].Detail = voters.Obstacle(raft.ServerID(list[i].PeerID))
 	}
 	return list
 }
@@ -195,7 +165,7 @@ func (n *Node) readIfOpen(fn func(*fsm.View) error) error {
 
 // inForce returns the federation document in force in this node's state or, before the first entry, the home's.
 func (n *Node) inForce() *federation.Document {
-	d, err := query(n, (*fsm.View).Document)
+	d, err := fsm.Query(n.state, (*fsm.View).Document)
 	if err != nil {
 		return n.Document()
 	}
@@ -203,49 +173,53 @@ func (n *Node) inForce() *federation.Document {
 }
 
 const (
-	reachFor       = 2 * time.Second // before connections are tried again
-	reachPerSecond = 1               // connections that other nodes make this one try
+	probeTTL       = 2 * time.Second // before the other voters are probed again
+	vitalsWithin   = time.Second
+	reachPerSecond = 1 // connections that other nodes make this one try
 	reachBurst     = 8
 )
 
-// reachability is the result of the last test of the connections between voters.
-type reachability struct {
-	mu    sync.Mutex // held while trying
-	tried time.Time
-	last  *client.Reachability
+// probe has the last results of asking all other voters for something. They are only asked when somebody wants to know.
+type probe[T any] struct {
+	mu   sync.Mutex // held while asking
+	at   time.Time
+	last []T
+}
 
-	limit *rate.Limiter // for other nodes
+// run calls ask for all voters at the same time, unless that was done a moment ago.
+func (p *probe[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.ID) T) []T {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if time.Since(p.at) < probeTTL {
+		return p.last
+	}
+	results := make([]T, len(voters))
+	var asking sync.WaitGroup
+	for i, id := range voters {
+		asking.Go(func() { results[i] = ask(id) })
+	}
+	asking.Wait()
+	if ctx.Err() == nil {
+		p.at, p.last = time.Now(), results
+	}
+	return results
 }
 
 // Reachability tests the connections between this node and the other voters, in both directions.
 func (b backend) Reachability(ctx context.Context) (*client.Reachability, error) {
-	n := b.n
-	n.reached.mu.Lock()
-	defer n.reached.mu.Unlock()
-	if time.Since(n.reached.tried) < reachFor {
-		return n.reached.last, nil
-	}
-	names, others := n.names(), n.otherVoters()
-	all := make([]client.VoterReach, len(others))
-	var tries sync.WaitGroup
-	for i, p := range others {
-		v := &all[i]
-		v.PeerID = p.String()
-		_, v.Name = names.of(v.PeerID)
-		tries.Go(func() { v.To = reachOf(p2p.Reach(ctx, p, n.peers.Peer(p).Addresses)) })
-		tries.Go(func() {
-			r, err := n.asker.Reached(ctx, p)
-			if v.From = client.Reach(r); err != nil {
-				v.From.Fault = "it could not be asked: " + err.Error()
-			}
-		})
-	}
-	tries.Wait()
-	if ctx.Err() != nil {
-		return nil, ctx.Err()
-	}
-	n.reached.tried, n.reached.last = time.Now(), &client.Reachability{Voters: all}
-	return n.reached.last, nil
+	n, names := b.n, b.n.names()
+	voters := n.reachability.run(ctx, n.otherVoters(), func(p peer.ID) client.VoterReach {
+		v := client.VoterReach{PeerID: p.String(), Name: names[p.String()].Name}
+		var outbound sync.WaitGroup
+		outbound.Go(func() { v.To = reachOf(p2p.Reach(ctx, p, n.peers.Peer(p).Addresses)) })
+		r, err := n.asker.Reached(ctx, p)
+		if v.From = client.Reach(r); err != nil {
+			v.From.Fault = "it could not be asked: " + err.Error()
+		}
+		outbound.Wait()
+		return v
+	})
+	return &client.Reachability{Voters: voters}, ctx.Err()
 }
 
 func reachOf(address string, err error) client.Reach {
@@ -257,25 +231,15 @@ func reachOf(address string, err error) client.Reach {
 
 // reach makes a new connection to a node that asked for it. It only uses addresses that this node already has.
 func (n *Node) reach(ctx context.Context, p peer.ID) (string, error) {
-	if !n.reached.limit.Allow() {
+	if !n.reachLimit.Allow() {
 		return "", errors.New("too many nodes request this at the same time")
 	}
 	return p2p.Reach(ctx, p, n.peers.Peer(p).Addresses)
 }
 
-const (
-	vitalsFor    = 2 * time.Second // before the voters are asked again
-	vitalsWithin = time.Second
-)
-
-// vitals has the last status of the other voters. They are only asked when somebody requests it.
-type vitals struct {
-	mu    sync.Mutex // held while asking
-	asked time.Time
-	last  map[peer.ID]vital
-}
-
+// vital is what another voter says about itself.
 type vital struct {
+	peer         peer.ID
 	*link.Status               // nil if the voter does not answer
 	ahead        time.Duration // how far its clock is ahead
 }
@@ -285,11 +249,9 @@ func (n *Node) addVitals(ctx context.Context, s *client.Status) {
 	if n.region.Load() == nil {
 		return
 	}
-	last := n.askVitals(ctx)
-	for i := range s.Voters {
-		v := &s.Voters[i]
-		id, err := peer.Decode(v.PeerID)
-		if is, found := last[id]; err == nil && found {
+	for _, is := range n.vitals.run(ctx, n.otherVoters(), func(p peer.ID) vital { return n.askVital(ctx, p) }) {
+		if i := slices.IndexFunc(s.Voters, func(v client.VoterStatus) bool { return v.PeerID == is.peer.String() }); i >= 0 {
+			v := &s.Voters[i]
 			if v.Silent = is.Status == nil; !v.Silent {
 				v.ClockMillis, v.Entries, v.FreeBytes = is.ahead.Milliseconds(), is.Entries, is.FreeBytes
 			}
@@ -297,40 +259,17 @@ func (n *Node) addVitals(ctx context.Context, s *client.Status) {
 	}
 }
 
-// askVitals asks all other voters at the same time, unless it did so a moment ago.
-func (n *Node) askVitals(ctx context.Context) map[peer.ID]vital {
-	n.vitals.mu.Lock()
-	defer n.vitals.mu.Unlock()
-	if time.Since(n.vitals.asked) < vitalsFor {
-		return n.vitals.last
+// askVital returns at once if there is no connection to the voter. Raft connects again as soon as it can.
+func (n *Node) askVital(ctx context.Context, p peer.ID) vital {
+	if !n.connected(p) {
+		return vital{peer: p}
 	}
 	ctx, cancel := context.WithTimeout(ctx, vitalsWithin)
 	defer cancel()
-	last := map[peer.ID]vital{}
-	var mu sync.Mutex
-	var all sync.WaitGroup
-	for _, p := range n.otherVoters() {
-		all.Go(func() {
-			v := n.askVital(ctx, p)
-			mu.Lock()
-			defer mu.Unlock()
-			last[p] = v
-		})
-	}
-	all.Wait()
-	n.vitals.asked, n.vitals.last = time.Now(), last
-	return last
-}
-
-// askVital returns at once if there is no connection to the voter. Raft connects again as soon as it can.
-func (n *Node) askVital(ctx context.Context, p peer.ID) vital {
-	if n.host.Network().Connectedness(p) != network.Connected {
-		return vital{}
-	}
 	began, wall := time.Now(), n.cfg.Env.Wall()
 	s, err := n.asker.Status(ctx, p)
 	if err != nil {
-		return vital{}
+		return vital{peer: p}
 	}
-	return vital{s, time.UnixMilli(s.ClockMillis).Sub(wall.Add(time.Since(began) / 2).Round(0))}
+	return vital{p, s, time.UnixMilli(s.ClockMillis).Sub(wall.Add(time.Since(began) / 2).Round(0))}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/activity/otlp"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/trace"
 )
 
@@ -80,10 +81,7 @@ func (t *traces) await(ctx context.Context, outcomes []submit.Outcome) {
 		return
 	}
 	t.waiting = append(t.waiting, &tracedEntry{step: step, index: last, since: time.Now()})
-	select {
-	case t.more <- struct{}{}:
-	default:
-	}
+	periodic.Wake(t.more)
 }
 
 // followTraces checks the waiting traces when the ledger changes.
@@ -107,8 +105,8 @@ func (n *Node) followTraces() {
 
 // sealedSize returns the number of sealed entries, or 0 if it cannot be read.
 func (n *Node) sealedSize() int64 {
-	seal, err := query(n, func(v *fsm.View) (*fsm.Seal, error) { return v.SealAt(v.Seals() - 1) })
-	if err != nil {
+	seal, err := fsm.Query(n.state, (*fsm.View).LastSeal)
+	if err != nil || seal == nil {
 		return 0
 	}
 	return seal.Size

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/certificate"
-	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/federation"
@@ -24,25 +24,12 @@ import (
 // apiView converts a view of the state to the types of the HTTP API.
 type apiView struct {
 	*fsm.View
-	region    string
-	size      int64
-	witnesses *witnesses // nil: no witnesses are configured
-	// certified returns the bundle of a session under the newest certificate.
-	certified func(sessionID string) (*certificate.Bundle, error)
-	texts     func(entry int64) ([]detached.Text, error)
-	document  func(digest [32]byte) []byte // returns a document that another region's ledger names, or nil
-	textsFrom func(first, last, bytesMax int64) ([]textstore.Record, int64, error)
+	node   *Node
+	region string
+	size   int64
 }
 
 var _ api.View = (*apiView)(nil)
-
-func newAPIView(v *fsm.View, regionName string) (*apiView, error) {
-	size, err := v.Ledger().Size()
-	if err != nil {
-		return nil, errors.Join(err, v.Close())
-	}
-	return &apiView{View: v, region: regionName, size: size}, nil
-}
 
 // found converts the state machine's ErrNotFound to that of package api.
 func found[T any](item T, err error) (T, error) {
@@ -71,14 +58,6 @@ func (v *apiView) ReceiptAt(index int64) (*client.Receipt, error) {
 	return r.Public(size), err
 }
 
-func (v *apiView) Inclusion(p api.Proof) (*client.Inclusion, error) {
-	e, err := v.entryOf(p)
-	if err != nil {
-		return nil, err
-	}
-	return v.inclusion(e.Index)
-}
-
 func (v *apiView) entryOf(p api.Proof) (*fsm.Entry, error) {
 	if p.EnvelopeID != "" {
 		return found(v.EntryByEnvelopeID(p.EnvelopeID))
@@ -91,7 +70,12 @@ func (v *apiView) Texts(p api.Proof) ([]detached.Text, error) {
 	if err != nil {
 		return nil, err
 	}
-	return v.texts(e.Index)
+	r := v.node.region.Load()
+	if r == nil {
+		return nil, errNoTexts()
+	}
+	texts, err := r.Texts(e.Index)
+	return texts, apiError(err)
 }
 
 // Limits of a page of texts. In JSON, escaping can make a text six times as long.
@@ -106,7 +90,11 @@ func (v *apiView) EntryTexts(from int64) (*client.EntryTexts, error) {
 	if last < from {
 		return page, nil
 	}
-	records, next, err := v.textsFrom(from, last, textsBytesMax)
+	voter := v.node.region.Load()
+	if voter == nil {
+		return nil, errNoTexts()
+	}
+	records, next, err := voter.TextsFrom(from, last, textsBytesMax)
 	for i := range records {
 		r := &records[i]
 		page.Texts = append(page.Texts, client.EntryText{Index: r.Entry, Salt: hex.EncodeToString(r.Text.Salt[:]), Text: r.Text.Text})
@@ -114,29 +102,11 @@ func (v *apiView) EntryTexts(from int64) (*client.EntryTexts, error) {
 	if next < v.size {
 		page.Next = &next
 	}
-	return page, err
+	return page, apiError(err)
 }
 
 func errNoTexts() error {
 	return &api.Unavailable{Reason: "only voters store texts, and this node is not one: ask a voter"}
-}
-
-func (n *Node) texts(entry int64) ([]detached.Text, error) {
-	r := n.region.Load()
-	if r == nil {
-		return nil, errNoTexts()
-	}
-	texts, err := r.Texts(entry)
-	return texts, apiError(err)
-}
-
-func (n *Node) textsFrom(first, last, bytesMax int64) ([]textstore.Record, int64, error) {
-	r := n.region.Load()
-	if r == nil {
-		return nil, 0, errNoTexts()
-	}
-	records, next, err := r.TextsFrom(first, last, bytesMax)
-	return records, next, apiError(err)
 }
 
 // newestCertificate returns the newest certificate of the region's ledger and its seal, or a nil seal if there is none.
@@ -175,7 +145,7 @@ func (v *apiView) Bundle(p api.Proof) ([]byte, error) {
 
 // SessionBundle uses the certified state, which may be older or newer than the view.
 func (v *apiView) SessionBundle(id string) ([]byte, error) {
-	b, err := found(v.certified(id))
+	b, err := found(v.node.state.certifiedBundle(id))
 	if errors.Is(err, fsm.ErrNoSeal) {
 		if next, err := v.Certified(); err != nil || next == 0 {
 			return nil, errors.Join(api.ErrNotAttested, err)
@@ -189,24 +159,18 @@ func (v *apiView) SessionBundle(id string) ([]byte, error) {
 }
 
 // certifiedBundle returns the bundle of a session under the newest certificate.
-func (s *state) certifiedBundle(sessionID string) (b *certificate.Bundle, err error) {
-	s.mu.Lock()
-	o := s.current
-	s.mu.Unlock()
-	if o == nil {
-		return nil, errNoState
+func (s *state) certifiedBundle(sessionID string) (*certificate.Bundle, error) {
+	o, err := s.acquire()
+	if err != nil {
+		return nil, err
 	}
+	defer o.views.Done()
 	p, err := o.machine.ProveCertified(sessionID)
 	if err != nil {
 		return nil, err
 	}
 	// A new view has the certificate, because it was recorded before the state was marked as certified.
-	v, err := o.View()
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, v.Close()) }()
-	return sessionBundle(v, p)
+	return fsm.Query(o.machine, func(v *fsm.View) (*certificate.Bundle, error) { return sessionBundle(v, p) })
 }
 
 func sessionBundle(v *fsm.View, p *fsm.SessionProof) (b *certificate.Bundle, err error) {
@@ -262,29 +226,26 @@ func (v *apiView) Certificates(after int64, limit int) ([]client.Certificate, er
 
 func (v *apiView) DocumentText(digest [32]byte) ([]byte, error) {
 	text, err := v.View.DocumentText(digest)
-	if errors.Is(err, fsm.ErrNotFound) && v.document != nil {
-		if elsewhere := v.document(digest); elsewhere != nil {
+	if errors.Is(err, fsm.ErrNotFound) {
+		if elsewhere := v.node.documentText(digest); elsewhere != nil {
 			return elsewhere, nil
 		}
 	}
 	return found(text, err)
 }
 
-func (v *apiView) inclusion(index int64) (*client.Inclusion, error) {
-	l := v.Ledger()
-	root, err := l.Root(v.size)
+func (v *apiView) Inclusion(p api.Proof) (*client.Inclusion, error) {
+	e, err := v.entryOf(p)
 	if err != nil {
 		return nil, err
 	}
-	leaf, err := l.LeafHash(index)
-	if err != nil {
+	root, err1 := v.Ledger().Root(v.size)
+	leaf, err2 := v.Ledger().LeafHash(e.Index)
+	proof, err3 := v.Ledger().InclusionProof(e.Index, v.size)
+	if err := cmp.Or(err1, err2, err3); err != nil {
 		return nil, err
 	}
-	proof, err := l.InclusionProof(index, v.size)
-	if err != nil {
-		return nil, err
-	}
-	in := &client.Inclusion{Index: index, Size: v.size, Root: hexText(root), LeafHash: hexText(leaf), Path: make([]string, len(proof))}
+	in := &client.Inclusion{Index: e.Index, Size: v.size, Root: hexText(root), LeafHash: hexText(leaf), Path: make([]string, len(proof))}
 	for i, h := range proof {
 		in.Path[i] = hexText(h)
 	}
@@ -393,7 +354,7 @@ func (v *apiView) Checkpoint() (note []byte, size int64, err error) {
 	if seal == nil {
 		return nil, 0, api.ErrNotFound
 	}
-	return certificate.WithWitnesses(note, v.witnesses.lines(seal.Body())...), seal.Size, nil
+	return certificate.WithWitnesses(note, v.node.witnesses.lines(seal.Body())...), seal.Size, nil
 }
 
 func (v *apiView) Tile(t tlog.Tile) ([]byte, error) {
@@ -480,7 +441,7 @@ func convertAll[T, S any](show func(*T) S) func([]T, error) ([]S, error) {
 
 // marketNow returns the state of the market, or nil if there is none.
 func (n *Node) marketNow() *fsm.MarketStanding {
-	s, err := query(n, (*fsm.View).Market)
+	s, err := fsm.Query(n.state, (*fsm.View).Market)
 	if err != nil {
 		return nil // requests report this error
 	}

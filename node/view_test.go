@@ -10,12 +10,15 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/internal/testregion"
+	"github.com/bizra/bizra/p2p"
 )
 
 // TestViewOfLedger checks the newest certificate and the tiles, and the errors for missing ones.
@@ -29,10 +32,7 @@ func TestViewOfLedger(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		v, err := newAPIView(state, "a")
-		if err != nil {
-			t.Fatal(err)
-		}
+		v := viewOf(t, r, state)
 		t.Cleanup(func() { _ = v.Close() })
 		return v
 	}
@@ -63,10 +63,7 @@ func TestSessionsInAListAreWhatTheirPagesSay(t *testing.T) {
 		at = r.Accept(a.Sign("session.transition", testfed.Transition("s1", to), at.Head))
 	}
 	r.Session("bob", "s2")
-	v, err := newAPIView(r.View(), "a")
-	if err != nil {
-		t.Fatal(err)
-	}
+	v := viewOf(t, r, r.View())
 	list, err := v.Sessions("", 10)
 	if err != nil || len(list) != 2 {
 		t.Fatalf("%d sessions: %v", len(list), err)
@@ -87,24 +84,21 @@ func TestCertificateForAMemberThatEnds(t *testing.T) {
 	r := testregion.New(t, fed, "a")
 	seal := r.Seal()
 	cert := r.Certify(seal)
-	st := &state{openMemberState: osEnv{}.OpenMemberState, newObserver: func() fsm.Observer { return nil }, onDocument: func(*federation.Document) {}}
-	o, followed, err := st.openMember(t.TempDir(), "a", slog.New(slog.DiscardHandler), fed.Document)
+	n := nodeOf(t, r)
+	o, followed, err := n.state.openMember(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked := 0
-	m := &member{MemberState: followed, machine: o, view: st.View, newest: func() (attest.NewCertificate, bool) {
-		asked++
-		return attest.NewCertificate{Origin: "a", Size: seal.Size, Note: cert}, true
-	}}
+	n.certificates.add(attest.NewCertificate{Origin: "a", Size: seal.Size, Note: cert})
+	m := &member{MemberState: followed, machine: o, node: n}
 	if err := m.recordCertificate(); err != nil {
 		t.Fatal(err)
 	}
 	if err := m.close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.recordCertificate(); err != nil || asked != 2 {
-		t.Errorf("asked %d times; after its end: %v", asked, err)
+	if err := m.recordCertificate(); err != nil {
+		t.Errorf("a certificate after the state was closed: %v, want that it is ignored", err)
 	}
 }
 
@@ -114,4 +108,27 @@ func TestAStartingNodeKnowsNothing(t *testing.T) {
 	if age := new(Node).age(); age < 24*time.Hour {
 		t.Errorf("it says that it knew all %v ago", age)
 	}
+}
+
+// nodeOf returns a node that does not run. Its state is that of a test region.
+func nodeOf(t *testing.T, r *testregion.Region) *Node {
+	t.Helper()
+	n := &Node{cfg: Config{}.withDefaults(), home: &Home{Identity: Identity{Region: r.Name}}, log: slog.New(slog.DiscardHandler), registry: prometheus.NewRegistry(),
+		access: p2p.NewAccess(p2p.AccessConfig{Region: r.Name}), feed: follow.NewFeed(0), certificates: newCertificateTable()}
+	if err := n.access.SetDocument(r.Machine.InForce()); err != nil {
+		t.Fatal(err)
+	}
+	n.state, n.metrics = &state{node: n}, newMetrics(n)
+	n.state.setCurrent(&sharedMachine{machine: r.Machine}, r.Machine.Size())
+	return n
+}
+
+// viewOf returns a view of a test region for the HTTP API.
+func viewOf(t *testing.T, r *testregion.Region, v *fsm.View) *apiView {
+	t.Helper()
+	size, err := v.Ledger().Size()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &apiView{View: v, node: nodeOf(t, r), region: r.Name, size: size}
 }

@@ -54,33 +54,26 @@ func (n *Node) mayVote(ctx context.Context, last uint64) error {
 	}
 	for range others {
 		a := <-answers
+		if a.Status == nil {
+			continue
+		}
 		switch {
-		case a.Status == nil:
 		case a.Acknowledged > last:
-			name, _ := n.names().of(a.from.String())
+			_, name := n.names().of(a.from.String())
 			return fmt.Errorf("%w: it ends at entry %d of the Raft log, and this voter acknowledged entry %d to %s. It has forgotten votes and must not vote again: replace it with `bizra voter replace`",
 				errOlderCopy, last, a.Acknowledged, name)
 		case a.Role == raft.Leader.String():
 			time.AfterFunc(voteCheckGrace, cancel)
 		}
-		if a.Status != nil {
-			if err := n.checkRecoveries(a.Status); err != nil {
-				return err
-			}
+		if err := n.checkRecoveries(a.Status); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
 // otherVoters returns the other voters that the ledger lists. It is available before Raft starts.
-func (n *Node) otherVoters() (ids []peer.ID) {
-	for _, id := range n.desiredVoterIDs() {
-		if id != n.host.ID() {
-			ids = append(ids, id)
-		}
-	}
-	return ids
-}
+func (n *Node) otherVoters() []peer.ID { return n.others(n.desiredVoterIDs()) }
 
 // checkRecoveries returns an error if the region continued from another voter's disk without this voter.
 func (n *Node) checkRecoveries(s *link.Status) error {
@@ -93,7 +86,7 @@ func (n *Node) checkRecoveries(s *link.Status) error {
 
 // recoveries returns how often the region continued from one disk, according to this node's ledger.
 func (n *Node) recoveries() (times int64) {
-	times, _ = query(n, (*fsm.View).Recoveries) // 0 without a ledger
+	times, _ = fsm.Query(n.state, (*fsm.View).Recoveries) // 0 without a ledger
 	return times
 }
 

@@ -24,10 +24,7 @@ import (
 func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	fed := testfed.New(1, 1)
 	home := homeOf(t, fed, "a", 0)
-	leader, err := p2p.PeerID(testfed.Key("a leader that is no founder").Public())
-	if err != nil {
-		t.Fatal(err)
-	}
+	leader := p2p.PeerID(testfed.Key("a leader that is no founder").Public())
 	identity, err := json.Marshal(Identity{Version: homeVersion, Name: "a-2", Region: "a", Role: RoleMember})
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +59,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 	home, _ := newHome(t)
 	told := func(n *Node) bool {
-		return check.Within(10*time.Second, func() bool { return len(n.newerCertificates(nil).Certificates) > 0 })
+		return check.Within(10*time.Second, func() bool { return n.certificates.size(n.home.Identity.Region) > 0 })
 	}
 	n := startNode(t, home)
 	awaitReady(t, n)
@@ -213,10 +210,8 @@ func TestAMemberWhoseInvitationEndedSaysSo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	access, err := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-	if err == nil {
-		err = access.SetDocument(fed.Document)
-	}
+	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
+	err = access.SetDocument(fed.Document)
 	if err != nil {
 		t.Fatal(err)
 	}

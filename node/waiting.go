@@ -71,11 +71,7 @@ func (n *Node) logWaiting() {
 
 // unreached returns the voters of this region without a connection to this node, sorted.
 func (n *Node) unreached() (ids []peer.ID) {
-	for _, id := range n.voterPeers() {
-		if !n.peers.Peer(id).Connected {
-			ids = append(ids, id)
-		}
-	}
+	ids = slices.DeleteFunc(n.voterPeers(), n.connected)
 	slices.Sort(ids)
 	return ids
 }

@@ -43,10 +43,10 @@ type Witness struct {
 
 // witnesses asks witnesses to cosign each new certificate. Each has a goroutine that owns its field known.
 type witnesses struct {
-	all  []*witness
-	view func() (*fsm.View, error)
-	http *http.Client
-	log  *slog.Logger
+	all   []*witness
+	state fsm.ViewOpener
+	http  *http.Client
+	log   *slog.Logger
 
 	mu sync.Mutex
 }
@@ -59,11 +59,11 @@ type witness struct {
 	line     []byte // under mu: the signature line
 }
 
-func newWitnesses(list []Witness, view func() (*fsm.View, error), log *slog.Logger) (*witnesses, error) {
+func newWitnesses(list []Witness, state fsm.ViewOpener, log *slog.Logger) (*witnesses, error) {
 	if len(list) > WitnessesMax {
 		return nil, fmt.Errorf("%d witnesses: at most %d", len(list), WitnessesMax)
 	}
-	w := &witnesses{view: view, log: log, http: &http.Client{Timeout: witnessTimeout,
+	w := &witnesses{state: state, log: log, http: &http.Client{Timeout: witnessTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
 	for _, x := range list {
 		v, err := torchwood.NewCosignatureVerifier(x.Key)
@@ -125,7 +125,11 @@ type witnessRequest struct {
 func (w *witnesses) ask(ctx context.Context, x *witness) error {
 	// The known size may be outdated. The witness then returns the right one.
 	for range 2 {
-		n, err := w.newest(x)
+		// The view is closed before the request, because a witness may answer slowly.
+		n, err := fsm.Query(w.state, func(v *fsm.View) (*witnessRequest, error) { return w.newest(v, x) })
+		if errors.Is(err, errNoState) {
+			return nil
+		}
 		if err != nil || n == nil {
 			return err
 		}
@@ -137,16 +141,8 @@ func (w *witnesses) ask(ctx context.Context, x *witness) error {
 	return nil
 }
 
-// newest returns nil if there is nothing new. It closes the view, because a witness may answer slowly.
-func (w *witnesses) newest(x *witness) (n *witnessRequest, err error) {
-	v, err := w.view()
-	if errors.Is(err, errNoState) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, v.Close()) }()
+// newest returns the next request for a witness, or nil if there is nothing new.
+func (w *witnesses) newest(v *fsm.View, x *witness) (n *witnessRequest, err error) {
 	seal, cert, err := newestCertificate(v)
 	if err != nil || seal == nil {
 		return nil, err
@@ -166,10 +162,7 @@ func (w *witnesses) newest(x *witness) (n *witnessRequest, err error) {
 	if n.proof, err = v.Ledger().ConsistencyProof(x.known, n.c.Size); err != nil {
 		return nil, err
 	}
-	if err := n.sign(region); err != nil {
-		return nil, err
-	}
-	return n, nil
+	return n, n.sign(region)
 }
 
 // sign removes all signatures but the origin's. A witness needs only that one and rejects long requests.

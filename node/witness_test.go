@@ -101,7 +101,7 @@ func watched(t *testing.T) (*testregion.Region, *standing, *witnesses) {
 	s := newStanding(t, r.Fed)
 	srv := httptest.NewServer(s)
 	t.Cleanup(srv.Close)
-	w, err := newWitnesses([]Witness{{Key: s.signer.Verifier().String(), URL: srv.URL + "/prefix/"}}, r.Machine.View, slog.New(slog.DiscardHandler))
+	w, err := newWitnesses([]Witness{{Key: s.signer.Verifier().String(), URL: srv.URL + "/prefix/"}}, r.Machine, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,11 +133,8 @@ func TestWitnessCosigns(t *testing.T) {
 				t.Fatalf("certificate %d: %d requests, the witness is at %d of %d: %v", i, s.requests, s.tree.N, seal.Size, err)
 			}
 		}
-		v, err := newAPIView(r.View(), "a")
-		if err != nil {
-			t.Fatal(err)
-		}
-		v.witnesses = w
+		v := viewOf(t, r, r.View())
+		v.node.witnesses = w
 		served, _, err := v.Checkpoint()
 		if err != nil {
 			t.Fatal(err)

@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -33,20 +34,7 @@ func Roles() []Role { return []Role{Stranger, Client, Foreign, Member, Voter} }
 
 // String returns the name used in logs, by `bizra peers` and in docs/network.md.
 func (r Role) String() string {
-	switch r {
-	case Stranger:
-		return "stranger"
-	case Client:
-		return "client"
-	case Foreign:
-		return "foreign"
-	case Member:
-		return "member"
-	case Voter:
-		return "voter"
-	default:
-		return fmt.Sprintf("role %d", uint8(r))
-	}
+	return [...]string{Stranger: "stranger", Client: "client", Foreign: "foreign", Member: "member", Voter: "voter"}[r]
 }
 
 // Reasons why a peer may not use a protocol. [Access.Allow] wraps them in [ErrRefused].
@@ -118,7 +106,7 @@ type AccessConfig struct {
 	// document, which may be older. It is called as often as Raft, and its result must not change. Nil: none.
 	Foreign func() map[peer.ID]ForeignVoter
 	// Directory is [NewDirectory], or a version that shares directories between nodes in one process.
-	Directory func(d *federation.Document) (*Directory, error)
+	Directory func(d *federation.Document) *Directory
 	// Credential is [NewCredential], or a version that shares credentials between nodes in one process.
 	Credential func(text []byte, d *federation.Document) (*Credential, error)
 	// Logger receives refusals. Nil: slog.Default().
@@ -141,9 +129,7 @@ func (c AccessConfig) withDefaults() AccessConfig {
 	if c.Credential == nil {
 		c.Credential = NewCredential
 	}
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
 }
 
@@ -166,12 +152,8 @@ type Access struct {
 
 // NewAccess returns an Access without a document. Until [Access.SetDocument], all peers except those in the Raft configuration are
 // strangers.
-func NewAccess(cfg AccessConfig) (*Access, error) {
-	cfg = cfg.withDefaults()
-	if cfg.Region == "" {
-		return nil, errors.New("access: Region is empty; it must be the name of this node's region")
-	}
-	return &Access{cfg: cfg, rules: Rules(), home: []string{cfg.Region}, admitted: make(map[peer.ID]*Credential), awaited: make(map[peer.ID]chan struct{})}, nil
+func NewAccess(cfg AccessConfig) *Access {
+	return &Access{cfg: cfg.withDefaults(), rules: Rules(), home: []string{cfg.Region}, admitted: make(map[peer.ID]*Credential), awaited: make(map[peer.ID]chan struct{})}
 }
 
 // Region returns this node's region.
@@ -183,10 +165,7 @@ func (a *Access) SetDocument(d *federation.Document) error {
 	if _, ok := d.Region(a.cfg.Region); !ok {
 		return fmt.Errorf("access: federation document %q version %d has no region %q", d.Name, d.Version, a.cfg.Region)
 	}
-	l, err := a.cfg.Directory(d)
-	if err != nil {
-		return fmt.Errorf("access: %w", err)
-	}
+	l := a.cfg.Directory(d)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.listed.Store(l)

@@ -153,9 +153,6 @@ func TestAccessWithoutDocument(t *testing.T) {
 	if err := newAccess(t, "nowhere", nil).SetDocument(c.fed.Document); err == nil {
 		t.Error("a document without the own region was taken")
 	}
-	if _, err := NewAccess(AccessConfig{}); err == nil {
-		t.Error("an empty region was taken")
-	}
 }
 
 func TestAccessNewDocumentDropsAdmissions(t *testing.T) {

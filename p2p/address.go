@@ -1,19 +1,17 @@
 package p2p
 
 import (
-	"bytes"
 	"crypto/ed25519"
 	"fmt"
-	"net/netip"
 	"slices"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/x/rate"
 	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/pci"
 )
 
 // Limits of addresses.
@@ -87,10 +85,9 @@ func ParseListen(text string) (ma.Multiaddr, error) {
 	return m, nil
 }
 
-func parseAll(texts []string, parse func(string) (ma.Multiaddr, error)) ([]ma.Multiaddr, error) {
-	addrs := make([]ma.Multiaddr, 0, len(texts))
+func parseListenAll(texts []string) (addrs []ma.Multiaddr, err error) {
 	for _, t := range texts {
-		m, err := parse(t)
+		m, err := ParseListen(t)
 		if err != nil {
 			return nil, err
 		}
@@ -101,22 +98,14 @@ func parseAll(texts []string, parse func(string) (ma.Multiaddr, error)) ([]ma.Mu
 
 // unusable returns why a node can't be reached at this address, or "". A usable address has one host, then TCP or QUIC, and nothing else.
 func unusable(m ma.Multiaddr) string {
-	const form = "it must be an /ip4, /ip6, /dns, /dns4 or /dns6 host, then /tcp/PORT or /udp/PORT/quic-v1"
-	if len(m) < 2 || len(m) > 3 {
-		return form
+	if len(m) > 1 && slices.Contains([]int{ma.P_IP4, ma.P_IP6, ma.P_DNS, ma.P_DNS4, ma.P_DNS6}, m[0].Code()) {
+		tcp := len(m) == 2 && m[1].Code() == ma.P_TCP
+		quic := len(m) == 3 && m[1].Code() == ma.P_UDP && m[2].Code() == ma.P_QUIC_V1
+		if tcp || quic {
+			return ""
+		}
 	}
-	switch m[0].Protocol().Code {
-	case ma.P_IP4, ma.P_IP6, ma.P_DNS, ma.P_DNS4, ma.P_DNS6:
-	default:
-		return form
-	}
-	if len(m) == 2 && m[1].Protocol().Code == ma.P_TCP {
-		return ""
-	}
-	if len(m) == 3 && m[1].Protocol().Code == ma.P_UDP && m[2].Protocol().Code == ma.P_QUIC_V1 {
-		return ""
-	}
-	return form
+	return "it must be an /ip4, /ip6, /dns, /dns4 or /dns6 host, then /tcp/PORT or /udp/PORT/quic-v1"
 }
 
 // dialable parses addresses that others sent. It drops the /p2p part, duplicates, and addresses that can't be dialled.
@@ -165,45 +154,37 @@ func texts(addrs []ma.Multiaddr) []string {
 	return out
 }
 
-func loopbackUnlimited() []rate.PrefixLimit {
-	return []rate.PrefixLimit{{Prefix: netip.MustParsePrefix("127.0.0.0/8")}, {Prefix: netip.MustParsePrefix("::1/128")}}
+// PeerID returns the libp2p peer ID for an Ed25519 public key.
+func PeerID(key federation.Key) peer.ID {
+	pub, _ := crypto.UnmarshalEd25519PublicKey(key[:]) // only fails for another length
+	id, _ := peer.IDFromPublicKey(pub)
+	return id
 }
 
-// PeerID returns the libp2p peer ID for an Ed25519 public key.
-func PeerID(key federation.Key) (peer.ID, error) {
-	pub, err := crypto.UnmarshalEd25519PublicKey(key[:])
-	if err != nil {
-		return "", fmt.Errorf("node key %v: %w", key, err)
-	}
-	id, err := peer.IDFromPublicKey(pub)
-	if err != nil {
-		return "", fmt.Errorf("node key %v: %w", key, err)
-	}
-	return id, nil
+// HostKey converts a node's key for libp2p.
+func HostKey(key *pci.PrivateKey) crypto.PrivKey {
+	seed := key.Seed()
+	private, _ := crypto.UnmarshalEd25519PrivateKey(ed25519.NewKeyFromSeed(seed[:])) // only fails for another length
+	return private
 }
 
 // NodeKey returns the Ed25519 public key in a peer ID. It returns an error for other kinds of key, which nodes can't have.
 func NodeKey(id peer.ID) (federation.Key, error) {
-	var key federation.Key
 	pub, err := id.ExtractPublicKey()
 	if err != nil {
-		return key, fmt.Errorf("peer %v: its ID does not contain an Ed25519 key: %w", id, err)
+		return federation.Key{}, fmt.Errorf("peer %v: its ID does not contain an Ed25519 key: %w", id, err)
+	}
+	if pub.Type() != crypto.Ed25519 {
+		return federation.Key{}, fmt.Errorf("peer %v: its key has type %v, and nodes need Ed25519 keys", id, pub.Type())
 	}
 	raw, err := pub.Raw()
-	if err != nil {
-		return key, fmt.Errorf("peer %v: %w", id, err)
-	}
-	if pub.Type() != crypto.Ed25519 || len(raw) != ed25519.PublicKeySize {
-		return key, fmt.Errorf("peer %v: its key has type %v, and nodes need Ed25519 keys", id, pub.Type())
-	}
-	copy(key[:], raw)
-	return key, nil
+	return federation.Key(raw), err
 }
 
 // ParseNode parses a node's identity: a peer ID (12D3KooW…) or 64 hexadecimal digits of its Ed25519 public key.
 func ParseNode(text string) (peer.ID, error) {
 	if key, err := federation.ParseKey(text); err == nil {
-		return PeerID(key)
+		return PeerID(key), nil
 	}
 	id, err := peer.Decode(text)
 	if err != nil {
@@ -213,17 +194,6 @@ func ParseNode(text string) (peer.ID, error) {
 		return "", err
 	}
 	return id, nil
-}
-
-// hostKey returns the libp2p key for a seed. libp2p copies the key, so the copy made here is wiped.
-func hostKey(seed [32]byte) (crypto.PrivKey, error) {
-	private := ed25519.NewKeyFromSeed(seed[:])
-	defer clear(private)
-	key, err := crypto.UnmarshalEd25519PrivateKey(bytes.Clone(private))
-	if err != nil {
-		return nil, fmt.Errorf("node key for libp2p: %w", err)
-	}
-	return key, nil
 }
 
 const abbreviatedBytes = 120

@@ -213,10 +213,7 @@ func TestBookProperties(t *testing.T) {
 
 func FuzzBook(f *testing.F) {
 	b := OpenAddressBook("", quiet())
-	id, err := PeerID(testfed.Key("p").Public())
-	if err != nil {
-		f.Fatal(err)
-	}
+	id := PeerID(testfed.Key("p").Public())
 	b.Confirm(id, texts([]ma.Multiaddr{addr(1)}))
 	b.Invited(id, []byte("{}"))
 	f.Add(b.encode())

@@ -16,8 +16,8 @@ import (
 // Conn is a stream as a [net.Conn], for protocols such as HTTP.
 type Conn struct {
 	network.Stream
-	once sync.Once
-	done chan struct{}
+	open context.Context // ends when the connection is closed
+	end  context.CancelFunc
 }
 
 // DialConn opens a stream to a peer. It connects first if necessary. If this node may not use the protocol, the first read fails with
@@ -31,7 +31,10 @@ func DialConn(ctx context.Context, h host.Host, p peer.ID, proto protocol.ID) (*
 }
 
 // NewConn returns a stream as a connection.
-func NewConn(s network.Stream) *Conn { return &Conn{Stream: s, done: make(chan struct{})} }
+func NewConn(s network.Stream) *Conn {
+	open, end := context.WithCancel(context.Background())
+	return &Conn{s, open, end}
+}
 
 // Read implements [net.Conn].
 func (c *Conn) Read(b []byte) (int, error) {
@@ -45,7 +48,7 @@ func (c *Conn) Read(b []byte) (int, error) {
 // Close implements [net.Conn].
 func (c *Conn) Close() error {
 	err := c.Stream.Close()
-	c.once.Do(func() { close(c.done) })
+	c.end()
 	return err
 }
 
@@ -53,11 +56,11 @@ func (c *Conn) Close() error {
 // stream in the ordinary way, and a peer that is still sending would then wait for ever.
 func (c *Conn) Abort() {
 	_ = c.ResetWithError(network.StreamShutdown)
-	c.once.Do(func() { close(c.done) })
+	c.end()
 }
 
 // Done returns a channel that is closed with the connection.
-func (c *Conn) Done() <-chan struct{} { return c.done }
+func (c *Conn) Done() <-chan struct{} { return c.open.Done() }
 
 // LocalAddr implements [net.Conn].
 func (c *Conn) LocalAddr() net.Addr { return peerAddr(c.Conn().LocalPeer()) }
@@ -100,7 +103,7 @@ func (l *Listener) Handle(ctx context.Context, _ peer.ID, s network.Stream) erro
 		return ctx.Err()
 	}
 	select {
-	case <-c.done:
+	case <-c.Done():
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

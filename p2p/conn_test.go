@@ -19,10 +19,7 @@ func TestHTTPOverStreams(t *testing.T) {
 		t.Run(c.client, func(t *testing.T) {
 			p := newPair(t, c.client, onTCP)
 			l := NewListener(p.server.ID())
-			streams, err := ServeStream(p.server, p.access, ProtocolHTTP, Limits{}, l.Handle)
-			if err != nil {
-				t.Fatal(err)
-			}
+			streams := ServeStream(p.server, p.access, ProtocolHTTP, Limits{}, l.Handle)
 			closing(t, streams)
 			server := &http.Server{ReadHeaderTimeout: time.Second, Handler: http.HandlerFunc(answerBack)}
 			served := make(chan error, 1)

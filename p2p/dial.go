@@ -12,7 +12,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 
-	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -27,7 +26,7 @@ func Reach(ctx context.Context, id peer.ID, addresses []string) (address string,
 	if len(addresses) == 0 {
 		return "", errors.New("its address is not known")
 	}
-	to, err := parseAll(addresses, ParseListen)
+	to, err := parseListenAll(addresses)
 	if err != nil {
 		return "", err
 	}
@@ -47,26 +46,6 @@ func Reach(ctx context.Context, id peer.ID, addresses []string) (address string,
 		return c.RemoteMultiaddr().String(), nil
 	}
 	return "", fmt.Errorf("%v closed the connection at once", id)
-}
-
-// backoff computes the wait before a retry. It starts at base and doubles with each failure up to max. Each wait varies by a quarter, so
-// that nodes that failed together don't retry together.
-type backoff struct {
-	base, max time.Duration
-}
-
-// wait returns the wait after this many failures in a row, at least 1.
-func (b backoff) wait(failures int) time.Duration {
-	d := b.base
-	for i := 1; i < failures && d < b.max; i++ {
-		d *= 2
-	}
-	return jittered(min(d, b.max))
-}
-
-// jittered returns a random duration between 3/4 and 5/4 of d.
-func jittered(d time.Duration) time.Duration {
-	return d*3/4 + periodic.Jitter(d/2)
 }
 
 // clearDialBackoff resets libp2p's own backoff for a peer. That one grows to minutes, and the caller decides when to dial.

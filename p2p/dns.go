@@ -11,6 +11,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
+
+	"github.com/bizra/bizra/internal/periodic"
 )
 
 const (
@@ -28,7 +30,6 @@ const (
 // peers whose IP addresses it knows. So lookups have a short timeout, and a name that failed is not looked up again for some time.
 type dnsResolver struct {
 	resolver ipResolver
-	retry    backoff
 
 	mu     sync.Mutex
 	failed map[string]dnsFailure // by name
@@ -48,7 +49,7 @@ type dnsFailure struct {
 var _ network.MultiaddrDNSResolver = (*dnsResolver)(nil)
 
 func newDNSResolver(r ipResolver) *dnsResolver {
-	return &dnsResolver{resolver: r, retry: backoff{dnsRetryMin, dnsRetryMax}, failed: make(map[string]dnsFailure)}
+	return &dnsResolver{resolver: r, failed: make(map[string]dnsFailure)}
 }
 
 // ResolveDNSAddr implements [network.MultiaddrDNSResolver]. Nodes don't use /dnsaddr; see [ParseAddress].
@@ -85,7 +86,7 @@ func (n *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.
 		return nil, last.err
 	}
 	// Double the timeout after each failure, in case the server is only slow.
-	lookupCtx, cancel := context.WithTimeout(ctx, min(dnsTimeoutMin<<min(last.count, 8), dnsTimeoutMax))
+	lookupCtx, cancel := context.WithTimeout(ctx, periodic.Backoff(dnsTimeoutMin, dnsTimeoutMax, last.count+1))
 	defer cancel()
 	ips, err := n.resolver.LookupNetIP(lookupCtx, family, name)
 	n.mu.Lock()
@@ -98,7 +99,7 @@ func (n *dnsResolver) lookup(ctx context.Context, family, name string) ([]netip.
 			clear(n.failed)
 		}
 		last.count++
-		last.until, last.err = time.Now().Add(n.retry.wait(last.count)), err
+		last.until, last.err = time.Now().Add(periodic.Vary(periodic.Backoff(dnsRetryMin, dnsRetryMax, last.count))), err
 		n.failed[name] = last
 	}
 	return ips, err

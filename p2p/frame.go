@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"sync"
 
 	"github.com/fxamacker/cbor/v2"
 	pool "github.com/libp2p/go-buffer-pool"
@@ -19,7 +18,7 @@ const (
 	FrameVersion       = 1
 	FrameHeaderBytes   = 4
 	frameChunkBytes    = 64 << 10 // first read; later reads double the buffer, so a false length reserves no memory
-	frameBegunBytes    = 1 << 10  // initial write buffer unless the message is a Sizer; most messages fit
+	frameBufferBytes   = 1 << 10  // initial write buffer unless the message is a Sizer; most messages fit
 	messageNestedMax   = 16
 	messageElementsMax = 1 << 16
 	messagePairsMax    = 256
@@ -38,14 +37,10 @@ var (
 	errEncode = errors.New("encode message")
 )
 
-//nolint:gochecknoglobals // created once, then constant
+//nolint:gochecknoglobals // constant; their options are valid
 var (
-	encoding = sync.OnceValues(func() (cbor.UserBufferEncMode, error) { return cbor.CoreDetEncOptions().UserBufferEncMode() })
-	decoding = sync.OnceValues(func() (cbor.DecMode, error) { return decodingOptions().DecMode() })
-)
-
-func decodingOptions() cbor.DecOptions {
-	return cbor.DecOptions{
+	encoding, _ = cbor.CoreDetEncOptions().UserBufferEncMode()
+	decoding, _ = cbor.DecOptions{
 		DupMapKey:         cbor.DupMapKeyEnforcedAPF,
 		MaxNestedLevels:   messageNestedMax,
 		MaxArrayElements:  messageElementsMax,
@@ -55,16 +50,12 @@ func decodingOptions() cbor.DecOptions {
 		ExtraReturnErrors: cbor.ExtraDecErrorUnknownField,
 		UTF8:              cbor.UTF8RejectInvalid,
 		FieldNameMatching: cbor.FieldNameMatchingCaseSensitive,
-	}
-}
+	}.DecMode()
+)
 
 // Marshal encodes a message in core deterministic CBOR, without a frame.
 func Marshal(message any) ([]byte, error) {
-	mode, err := encoding()
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errEncode, err)
-	}
-	b, err := mode.Marshal(message)
+	b, err := encoding.Marshal(message)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errEncode, err)
 	}
@@ -73,11 +64,7 @@ func Marshal(message any) ([]byte, error) {
 
 // Unmarshal decodes a message strictly. Errors wrap [ErrFrameMalformed].
 func Unmarshal(b []byte, message any) error {
-	mode, err := decoding()
-	if err != nil {
-		return fmt.Errorf("decode message: %w", err)
-	}
-	if err := mode.Unmarshal(b, message); err != nil {
+	if err := decoding.Unmarshal(b, message); err != nil {
 		return fmt.Errorf("%w: %w", ErrFrameMalformed, err)
 	}
 	return nil
@@ -90,18 +77,14 @@ type Sizer interface{ EncodedBytesMost() int }
 // WriteMessage writes one frame with a single call of Write. The message and the version byte may have bytesMax bytes. The caller sets
 // deadlines on the stream.
 func WriteMessage(w io.Writer, bytesMax int, message any) error {
-	mode, err := encoding()
-	if err != nil {
-		return fmt.Errorf("%w: %w", errEncode, err)
-	}
-	sizeHint := frameBegunBytes
+	sizeHint := frameBufferBytes
 	if s, ok := message.(Sizer); ok {
 		sizeHint = max(sizeHint, min(s.EncodedBytesMost(), bytesMax)+FrameHeaderBytes+1)
 	}
-	begun := pool.Get(sizeHint)
-	defer pool.Put(begun)
-	frame := bytes.NewBuffer(append(begun[:0], 0, 0, 0, 0, FrameVersion))
-	if err := mode.MarshalToBuffer(message, frame); err != nil {
+	buffer := pool.Get(sizeHint)
+	defer pool.Put(buffer)
+	frame := bytes.NewBuffer(append(buffer[:0], 0, 0, 0, 0, FrameVersion))
+	if err := encoding.MarshalToBuffer(message, frame); err != nil {
 		return fmt.Errorf("%w: %w", errEncode, err)
 	}
 	n := frame.Len() - FrameHeaderBytes

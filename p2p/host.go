@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"syscall"
 	"time"
@@ -64,23 +65,17 @@ func NewHost(cfg Config) (host.Host, error) {
 	if cfg.Key == nil {
 		return nil, errors.New("host: Key is missing")
 	}
-	if cfg.limits == nil {
-		cfg.limits = defaultHostLimits()
-	}
-	listen, err := parseAll(cfg.Listen, ParseListen)
+	cfg.limits = cmp.Or(cfg.limits, defaultHostLimits())
+	listen, err := parseListenAll(cfg.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("host: Listen: %w", err)
 	}
-	announce, err := parseAll(cfg.Announce, ParseListen)
+	announce, err := parseListenAll(cfg.Announce)
 	if err != nil {
 		return nil, fmt.Errorf("host: Announce: %w", err)
 	}
 	if len(announce) > AddressesMax {
 		return nil, fmt.Errorf("host: Announce has %d addresses, and at most %d are allowed; list the most useful ones", len(announce), AddressesMax)
-	}
-	key, err := hostKey(cfg.Key.Seed())
-	if err != nil {
-		return nil, fmt.Errorf("host: %w", err)
 	}
 	resources, err := newResources(cfg.limits)
 	if err != nil {
@@ -92,7 +87,7 @@ func NewHost(cfg Config) (host.Host, error) {
 		return nil, fmt.Errorf("host: connection watermarks: %w", err)
 	}
 	options := []libp2p.Option{
-		libp2p.Identity(key),
+		libp2p.Identity(HostKey(cfg.Key)),
 		libp2p.NoListenAddrs, // listens below, because libp2p ignores addresses that fail if one of them works
 		// With SO_REUSEPORT, a second node on the same port would silently take half of the connections.
 		libp2p.Transport(tcp.NewTCPTransport, tcp.DisableReuseport(), tcp.WithDialerForAddr(dialerFor)),
@@ -161,7 +156,7 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 		rcmgr.WithMetricsDisabled(),
 		rcmgr.WithLimitPerSubnet(perSubnet, perSubnet6),
 		rcmgr.WithConnRateLimiters(&rate.Limiter{
-			NetworkPrefixLimits: loopbackUnlimited(),
+			NetworkPrefixLimits: []rate.PrefixLimit{{Prefix: netip.MustParsePrefix("127.0.0.0/8")}, {Prefix: netip.MustParsePrefix("::1/128")}}, // unlimited
 			SubnetRateLimiter: rate.SubnetLimiter{
 				IPv4SubnetLimits: []rate.SubnetLimit{{PrefixLength: 32, Limit: newConns}},
 				IPv6SubnetLimits: []rate.SubnetLimit{{PrefixLength: 56, Limit: newConns}},

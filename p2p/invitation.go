@@ -2,6 +2,7 @@ package p2p
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -54,9 +55,7 @@ type Invitation struct {
 // SignInvitation returns the invitation with the operator and the signature set.
 func SignInvitation(inv Invitation, operator pci.Signer) (Invitation, error) {
 	inv.Operator = operator.Public()
-	if inv.Role == "" {
-		inv.Role = RoleMember
-	}
+	inv.Role = cmp.Or(inv.Role, RoleMember)
 	if err := inv.check(); err != nil {
 		return Invitation{}, err
 	}
@@ -86,12 +85,8 @@ func (inv *Invitation) members(m *pci.Members, signed bool) {
 	}
 }
 
-func (inv *Invitation) digest() (digest [32]byte) {
-	h := blake3.New()
-	_, _ = h.WriteString(invitationDomain)
-	_, _ = h.Write(pci.AppendObject(nil, func(m *pci.Members) { inv.members(m, false) }))
-	h.Sum(digest[:0])
-	return digest
+func (inv *Invitation) digest() [32]byte {
+	return blake3.Sum256(pci.AppendObject([]byte(invitationDomain), func(m *pci.Members) { inv.members(m, false) }))
 }
 
 // Canonical returns the canonical JSON.
@@ -133,16 +128,7 @@ func ParseInvitation(text []byte) (Invitation, error) {
 
 // Verify checks the federation, the region, the operator, the signature and the time.
 func (inv *Invitation) Verify(d *federation.Document, now time.Time) error {
-	if err := inv.check(); err != nil {
-		return err
-	}
-	if err := inv.checkDocument(d); err != nil {
-		return err
-	}
-	if err := inv.checkTime(now); err != nil {
-		return err
-	}
-	return inv.checkSignature()
+	return cmp.Or(inv.check(), inv.checkDocument(d), inv.checkTime(now), inv.checkSignature())
 }
 
 func (inv *Invitation) checkTime(now time.Time) error {
@@ -202,10 +188,7 @@ func NewCredential(text []byte, d *federation.Document) (*Credential, error) {
 	if err != nil {
 		return nil, err
 	}
-	id, err := PeerID(inv.Node)
-	if err != nil {
-		return nil, fmt.Errorf("%w: node: %w", ErrInvitation, err)
-	}
+	id := PeerID(inv.Node)
 	// Substrings would keep the whole text in memory.
 	inv.Federation, inv.Region, inv.Role = strings.Clone(inv.Federation), strings.Clone(inv.Region), strings.Clone(inv.Role)
 	return &Credential{Invitation: inv, peer: id, canonical: inv.Canonical(), expires: time.UnixMilli(inv.ExpiresMillis)}, nil
@@ -240,14 +223,11 @@ func (a *Access) Admit(p peer.ID, text []byte) (*Credential, error) {
 	if err := c.Invitation.checkTime(now); err != nil {
 		return nil, err
 	}
-	if known, ok := a.admitted[p]; ok {
-		if c.expires.After(known.expires) {
-			a.admitted[p] = c
-			a.admissions++
-		}
+	known := a.admitted[p]
+	if known != nil && !c.expires.After(known.expires) {
 		return c, nil
 	}
-	if len(a.admitted) >= AdmissionsMax {
+	if known == nil && len(a.admitted) >= AdmissionsMax {
 		maps.DeleteFunc(a.admitted, func(_ peer.ID, ad *Credential) bool { return !now.Before(ad.expires) })
 		if len(a.admitted) >= AdmissionsMax {
 			return nil, fmt.Errorf("%w: at most %d are allowed", ErrAdmissionsFull, AdmissionsMax)

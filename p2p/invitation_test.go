@@ -115,9 +115,9 @@ func TestParseInvitationStrict(t *testing.T) {
 		}
 		return strings.Replace(text, from, to, 1)
 	}
-	inv, err1 := ParseInvitation([]byte(text))
-	id, err2 := PeerID(inv.Node)
-	if err := errors.Join(err1, err2); err != nil {
+	inv, err := ParseInvitation([]byte(text))
+	id := PeerID(inv.Node)
+	if err != nil {
 		t.Fatal(err)
 	}
 	signature := hex.EncodeToString(inv.Signature[:])

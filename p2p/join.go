@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -59,9 +61,7 @@ func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 	if len(cfg.Addresses) == 0 {
 		return nil, errors.New("join: no address given; --join takes " + joinForm)
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.Default()
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
 	targets, err := ParseAddresses(h.ID(), cfg.Addresses) // operators start every node with the same --join
 	if err != nil {
 		return nil, fmt.Errorf("join: %w", err)
@@ -76,16 +76,16 @@ func Join(ctx context.Context, h host.Host, cfg JoinConfig) (*Joined, error) {
 
 // join does the work of [Join]. Tests replace ask.
 func join(ctx context.Context, cfg JoinConfig, targets []peer.AddrInfo, ask func(context.Context, peer.AddrInfo) (*Joined, error)) (*Joined, error) {
-	wait := backoff{joinRetryMin, joinRetryMax}
 	for round := 1; ; round++ {
-		joined, err := joinRound(ctx, targets, ask)
-		if err == nil {
+		joined, failures := joinRound(ctx, targets, ask)
+		if joined != nil {
 			return joined, nil
 		}
-		if ctx.Err() == nil && (cfg.Once || isFinal(err)) {
+		err := errors.Join(failures...)
+		if ctx.Err() == nil && (cfg.Once || !slices.ContainsFunc(failures, mayPass)) {
 			return nil, fmt.Errorf("join: %w", err)
 		}
-		pause := wait.wait(round)
+		pause := periodic.Vary(periodic.Backoff(joinRetryMin, joinRetryMax, round))
 		if ctx.Err() == nil {
 			cfg.Logger.Warn("not joined yet; trying again", "round", round, "retry_in", pause.Round(time.Millisecond), "error", err)
 		}
@@ -95,76 +95,40 @@ func join(ctx context.Context, cfg JoinConfig, targets []peer.AddrInfo, ask func
 	}
 }
 
-// roundError holds the error of each peer in a round.
-type roundError []error
-
-func (e roundError) Error() string { return errors.Join(e...).Error() }
-
-// Unwrap supports errors.Is and errors.As.
-func (e roundError) Unwrap() []error { return e }
-
-// isFinal reports whether trying again can't help, because every peer sent an answer that it would send again.
-func isFinal(err error) bool {
-	var round roundError
-	if !errors.As(err, &round) {
-		return false
-	}
-	for _, e := range round {
-		var fault *Fault
-		final := errors.Is(e, ErrPin) || errors.Is(e, ErrDocument) || errors.As(e, &fault) && fault.Code == FaultInvitation
-		if !final {
-			return false
-		}
-	}
-	return len(round) > 0
+// mayPass reports whether the peer may give another answer next time.
+func mayPass(err error) bool {
+	fault, _ := errors.AsType[*Fault](err)
+	return !errors.Is(err, ErrPin) && !errors.Is(err, ErrDocument) && (fault == nil || fault.Code != FaultInvitation)
 }
 
-// joinRound asks the next peer at once after an error, or else after joinStagger. It ends when every peer that was asked has answered.
-func joinRound(ctx context.Context, targets []peer.AddrInfo, ask func(context.Context, peer.AddrInfo) (*Joined, error)) (*Joined, error) {
+// joinRound asks the next peer at once after an error, or else after joinStagger. It returns the first success, or the error of each peer.
+func joinRound(ctx context.Context, targets []peer.AddrInfo, ask func(context.Context, peer.AddrInfo) (*Joined, error)) (_ *Joined, failures []error) {
+	var asking sync.WaitGroup
+	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	type answer struct {
-		joined *Joined
-		err    error
-	}
-	answers := make(chan answer)
-	stagger := time.NewTicker(joinStagger)
-	defer stagger.Stop()
-	var found *Joined
-	var failed roundError
-	asked, running := 0, 0
-	for {
-		if asked == 0 || asked < len(targets) && found == nil && ctx.Err() == nil {
-			target := targets[asked]
-			asked++
-			running++
-			go func() {
+	successes, errs := make(chan *Joined, len(targets)), make(chan error, len(targets))
+	for next := 0; len(failures) < len(targets); next++ {
+		if next < len(targets) {
+			asking.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, joinTryTimeout)
 				defer cancel()
-				joined, err := ask(ctx, target)
-				answers <- answer{joined, err}
-			}()
-			stagger.Reset(joinStagger)
-		}
-		if running == 0 {
-			break
+				if joined, err := ask(ctx, targets[next]); err != nil {
+					errs <- err
+				} else {
+					successes <- joined
+				}
+			})
 		}
 		select {
-		case a := <-answers:
-			running--
-			if a.err != nil {
-				failed = append(failed, a.err)
-			} else if found == nil {
-				found = a.joined
-				cancel()
-			}
-		case <-stagger.C:
+		case joined := <-successes:
+			return joined, nil
+		case err := <-errs:
+			failures = append(failures, err)
+		case <-time.After(joinStagger):
 		}
 	}
-	if found != nil {
-		return found, nil
-	}
-	return nil, failed
+	return nil, failures
 }
 
 func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.AddrInfo) (*Joined, error) {

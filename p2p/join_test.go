@@ -380,16 +380,16 @@ func TestJoinHopelessOnlyIfEveryAnswerIsFinal(t *testing.T) {
 
 func TestBackoff(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		b := backoff{time.Duration(rapid.Int64Range(1, 1e9).Draw(t, "base")), time.Duration(rapid.Int64Range(1, 1e12).Draw(t, "max"))}
+		b := timing{redialMin: time.Duration(rapid.Int64Range(1, 1e9).Draw(t, "base")), redialMax: time.Duration(rapid.Int64Range(1, 1e12).Draw(t, "max"))}
 		n := rapid.IntRange(1, 1000).Draw(t, "failures")
-		want := b.base
+		want := b.redialMin
 		for range n - 1 {
-			if want < b.max {
+			if want < b.redialMax {
 				want *= 2
 			}
 		}
-		want = min(want, b.max)
-		if got := b.wait(n); got < want*3/4 || got > want*5/4+1 {
+		want = min(want, b.redialMax)
+		if got := b.redial(n); got < want*3/4 || got > want*5/4+1 {
 			t.Fatalf("wait %v after %d failures, want %v give or take a quarter", got, n, want)
 		}
 	})

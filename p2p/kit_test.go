@@ -126,10 +126,7 @@ func newAccessWith(t *testing.T, cfg AccessConfig, d *federation.Document) *Acce
 	if cfg.Logger == nil {
 		cfg.Logger = quiet()
 	}
-	a, err := NewAccess(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	a := NewAccess(cfg)
 	if d != nil {
 		if err := a.SetDocument(d); err != nil {
 			t.Fatal(err)
@@ -140,10 +137,7 @@ func newAccessWith(t *testing.T, cfg AccessConfig, d *federation.Document) *Acce
 
 func idOf(t *testing.T, key *pci.PrivateKey) peer.ID {
 	t.Helper()
-	id, err := PeerID(key.Public())
-	if err != nil {
-		t.Fatal(err)
-	}
+	id := PeerID(key.Public())
 	return id
 }
 

@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,6 +63,11 @@ func defaultTiming() *timing {
 		redialMin: 500 * time.Millisecond, redialMax: 30 * time.Second, dialTimeout: 10 * time.Second}
 }
 
+// redial returns the wait after this many failures in a row.
+func (t *timing) redial(failures int) time.Duration {
+	return periodic.Vary(periodic.Backoff(t.redialMin, t.redialMax, failures))
+}
+
 // PeerManager keeps a node connected: to its region's voters, to a few members, and on a voter to a few voters of each other region.
 // It exchanges addresses with connected peers, stores them in an address book, closes dead connections, and serves the join protocol.
 //
@@ -76,7 +82,6 @@ type PeerManager struct {
 	server  *Server
 	notify  *network.NotifyBundle
 	network peerNetwork
-	redial  backoff
 
 	ctx        context.Context
 	cancel     context.CancelFunc
@@ -126,12 +131,7 @@ func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager
 		return nil, fmt.Errorf("bootstrap addresses: %w", err)
 	}
 	join := &joinServer{host: h, access: a, book: k.book, onNewAddress: k.onNewAddress}
-	server, err := Serve(h, a, ProtocolJoin, join.limits(), join.handle)
-	if err != nil {
-		k.cancel()
-		return nil, err
-	}
-	k.server = server
+	k.server = Serve(h, a, ProtocolJoin, join.limits(), join.handle)
 	k.notify = &network.NotifyBundle{
 		ConnectedF:    func(network.Network, network.Conn) { k.wake() },
 		DisconnectedF: func(_ network.Network, c network.Conn) { k.onDisconnect(c.RemotePeer()) },
@@ -145,14 +145,9 @@ func newPeerManager(a *Access, cfg PeerManagerConfig, net peerNetwork) *PeerMana
 	if cfg.Standby == nil {
 		cfg.Standby = func() bool { return false }
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.Default()
-	}
-	if cfg.timing == nil {
-		cfg.timing = defaultTiming()
-	}
+	cfg.Logger, cfg.timing = cmp.Or(cfg.Logger, slog.Default()), cmp.Or(cfg.timing, defaultTiming())
 	ctx, cancel := context.WithCancel(context.Background())
-	return &PeerManager{access: a, cfg: cfg, timing: cfg.timing, network: net, redial: backoff{cfg.timing.redialMin, cfg.timing.redialMax}, ctx: ctx, cancel: cancel,
+	return &PeerManager{access: a, cfg: cfg, timing: cfg.timing, network: net, ctx: ctx, cancel: cancel,
 		dials: make(chan struct{}, dialsMax), exchanges: make(chan struct{}, exchangesMax),
 		bootstrap: make(map[peer.ID][]ma.Multiaddr), peers: make(map[peer.ID]*peerState), book: OpenAddressBook(cfg.BookPath, cfg.Logger)}
 }
@@ -195,8 +190,6 @@ func (k *PeerManager) Close() error {
 	var err error
 	if k.server != nil {
 		err = k.server.Close()
-	}
-	if k.notify != nil {
 		k.host.Network().StopNotify(k.notify)
 	}
 	k.cancel()
@@ -233,7 +226,7 @@ func (k *PeerManager) onDisconnect(p peer.ID) {
 		next := peerState{busy: s.busy, protected: s.protected, dialFailures: s.dialFailures, lastPing: s.lastPing, dialError: "connection lost"}
 		if !s.ready() {
 			next.dialFailures++
-			next.nextDial = time.Now().Add(k.redial.wait(next.dialFailures))
+			next.nextDial = time.Now().Add(k.timing.redial(next.dialFailures))
 		}
 		if s.connError != "" {
 			next.dialError += ": " + s.connError
@@ -261,8 +254,8 @@ func (k *PeerManager) begin() {
 		return wait
 	})
 	checkEvery := k.timing.exchange / missingConnSpeedup
-	next := time.Now().Add(jittered(k.timing.exchange)) // random, so that nodes that start together do not stay in step
-	unproductive := 0                                   // exchanges in a row without new addresses
+	next := time.Now().Add(periodic.Vary(k.timing.exchange)) // random, so that nodes that start together do not stay in step
+	unproductive := 0                                        // exchanges in a row without new addresses
 	k.exchanging.Start(periodic.Jitter(checkEvery), func() time.Duration {
 		now := time.Now()
 		due := !now.Before(next)
@@ -270,7 +263,7 @@ func (k *PeerManager) begin() {
 			if unproductive = min(unproductive+1, exchangeDoublingsMax); k.news.Swap(false) {
 				unproductive = 0
 			}
-			next = now.Add(jittered(k.timing.exchange << unproductive))
+			next = now.Add(periodic.Vary(k.timing.exchange << unproductive))
 		}
 		return checkEvery
 	})
@@ -377,11 +370,11 @@ func (k *PeerManager) dial(p peer.ID) func(*peerState) {
 		if err == nil {
 			s.dialled = true
 			// The peer may close the connection before the handshake, and the notification may come late.
-			s.nextDial, s.dialError = time.Now().Add(k.redial.wait(s.dialFailures+1)), ""
+			s.nextDial, s.dialError = time.Now().Add(k.timing.redial(s.dialFailures+1)), ""
 			return
 		}
 		s.dialFailures++
-		s.nextDial = time.Now().Add(k.redial.wait(s.dialFailures))
+		s.nextDial = time.Now().Add(k.timing.redial(s.dialFailures))
 		s.dialError = truncate(describeDialError(err), reasonBytesMax)
 	}
 }
@@ -396,7 +389,7 @@ func (k *PeerManager) handshake(p peer.ID) func(*peerState) {
 			return
 		}
 		s.handshakeFailures++
-		s.nextHandshake = now.Add(k.redial.wait(s.handshakeFailures))
+		s.nextHandshake = now.Add(k.timing.redial(s.handshakeFailures))
 		s.connError = truncate(err.Error(), reasonBytesMax)
 	}
 }

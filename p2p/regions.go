@@ -1,7 +1,6 @@
 package p2p
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -24,20 +23,17 @@ type listedPeer struct {
 }
 
 // NewDirectory indexes a document. The caller must not change the document afterwards.
-func NewDirectory(d *federation.Document) (*Directory, error) {
+func NewDirectory(d *federation.Document) *Directory {
 	l := &Directory{document: d, roles: make(map[peer.ID]listedPeer), voters: make(map[string][]peer.ID)}
 	for _, r := range d.Regions {
 		for _, v := range r.Voters {
-			id, err := PeerID(v.NodeKey)
-			if err != nil {
-				return nil, fmt.Errorf("voter %q of region %q: %w", v.Name, r.Name, err)
-			}
+			id := PeerID(v.NodeKey)
 			l.roles[id] = listedPeer{regions: []string{r.Name}, addresses: usable(v.Addresses, nil)}
 			l.voters[r.Name] = append(l.voters[r.Name], id)
 		}
 		slices.Sort(l.voters[r.Name])
 	}
-	return l, nil
+	return l
 }
 
 // ownRegion caches the nodes of this region, together with the inputs that it was computed from.

@@ -17,6 +17,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"golang.org/x/time/rate"
+
+	"github.com/bizra/bizra/internal/periodic"
 )
 
 // Limits configures a [Server]. A field that is zero takes the default in its comment.
@@ -49,14 +51,6 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-func (l Limits) validate() error {
-	if min(l.RequestBytesMax, l.ResponseBytesMax, l.ConcurrentMax, l.PerPeerMax, l.PerPeerBurst, l.StrangerBurst) < 1 ||
-		l.PerRegionMax < 0 || min(l.Timeout, l.RecheckEvery, l.AdmitWithin) < 0 || min(l.PerPeerPerSecond, l.StrangerPerSec) < 0 {
-		return fmt.Errorf("every limit must be positive: %+v", l)
-	}
-	return nil
-}
-
 // Stats counts the streams opened to a [Server].
 type Stats struct {
 	Open      int    // now
@@ -78,7 +72,7 @@ type Server struct {
 	logger *slog.Logger
 	ctx    context.Context // ends with Close; parent of every handler's context
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // handlers and the pending recheck
+	wg     sync.WaitGroup // handlers
 
 	mu        sync.Mutex
 	stats     Stats // without Open
@@ -88,30 +82,23 @@ type Server struct {
 	perRegion map[string]int            // open streams
 	rates     map[peer.ID]*rate.Limiter // recheck removes full ones
 	strangers *rate.Limiter
-	rechecks  *time.Timer // pending recheck, counted in wg; nil if there is nothing to check
+	rechecks  periodic.Task // idle while there is nothing to check: most nodes serve most protocols rarely
 }
 
 // ServeStream serves raw streams of a protocol. The handler owns the stream until it returns. The server then closes the stream, or resets
 // it after an error. The handler's context ends when the server closes, or when the peer may no longer use the protocol.
-func ServeStream(h host.Host, a *Access, proto protocol.ID, lim Limits,
-	handle func(ctx context.Context, from peer.ID, s network.Stream) error) (*Server, error) {
-	srv, err := newServer(h, a, proto, lim)
-	if err != nil {
-		return nil, err
-	}
+func ServeStream(h host.Host, a *Access, proto protocol.ID, lim Limits, handle func(ctx context.Context, from peer.ID, s network.Stream) error) *Server {
+	srv := newServer(h, a, proto, lim)
 	h.SetStreamHandler(proto, func(s network.Stream) { srv.serve(s, handle) })
-	return srv, nil
+	return srv
 }
 
-func newServer(h host.Host, a *Access, proto protocol.ID, lim Limits) (*Server, error) {
+func newServer(h host.Host, a *Access, proto protocol.ID, lim Limits) *Server {
 	lim = lim.withDefaults()
-	if err := lim.validate(); err != nil {
-		return nil, fmt.Errorf("serve %s: %w", proto, err)
-	}
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Server{host: h, access: a, proto: proto, limits: lim, logger: a.cfg.Logger.With("protocol", proto), ctx: ctx, cancel: cancel,
 		streams: make(map[network.Stream]context.CancelFunc), perPeer: make(map[peer.ID]int), perRegion: make(map[string]int), rates: make(map[peer.ID]*rate.Limiter),
-		strangers: rate.NewLimiter(rate.Limit(lim.StrangerPerSec), lim.StrangerBurst)}, nil
+		strangers: rate.NewLimiter(rate.Limit(lim.StrangerPerSec), lim.StrangerBurst)}
 }
 
 // Stats returns the counts since the start.
@@ -130,24 +117,18 @@ func (srv *Server) count(field *uint64) {
 	*field++
 }
 
-// Protocol returns the protocol that is served.
-func (srv *Server) Protocol() protocol.ID { return srv.proto }
-
 // Close stops serving, resets open streams and waits for their handlers. A handler must return when its context ends or its stream fails.
 func (srv *Server) Close() error {
 	srv.mu.Lock()
 	already := srv.closed
 	srv.closed = true
-	if srv.rechecks != nil && srv.rechecks.Stop() {
-		srv.rechecks = nil
-		srv.wg.Done()
-	}
 	open := slices.Collect(maps.Keys(srv.streams))
 	srv.mu.Unlock()
 	if !already {
 		srv.host.RemoveStreamHandler(srv.proto)
 	}
 	srv.cancel()
+	srv.rechecks.Stop()
 	for _, s := range open {
 		_ = s.ResetWithError(network.StreamShutdown)
 	}
@@ -239,7 +220,8 @@ func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, d
 	srv.perPeer[from]++
 	srv.perRegion[region]++
 	srv.wg.Add(1)
-	srv.scheduleRecheck()
+	srv.rechecks.Start(srv.limits.RecheckEvery, srv.recheck) // only the first call has an effect
+	srv.rechecks.RunWithin(srv.limits.RecheckEvery)
 	return ctx, func() {
 		cancel()
 		srv.mu.Lock()
@@ -294,26 +276,13 @@ func (srv *Server) rate(p peer.ID) *rate.Limiter {
 	return l
 }
 
-// scheduleRecheck starts the timer of the next recheck unless there is nothing to check. Most nodes serve most protocols rarely. The
-// caller holds mu.
-func (srv *Server) scheduleRecheck() {
-	if srv.closed || srv.rechecks != nil || len(srv.streams) == 0 && len(srv.rates) == 0 {
-		return
-	}
-	srv.wg.Add(1)
-	srv.rechecks = time.AfterFunc(srv.limits.RecheckEvery, func() {
-		defer srv.wg.Done()
-		srv.recheck()
-	})
-}
-
-// recheck resets the streams of peers that may no longer use the protocol, and removes full rate limiters.
-func (srv *Server) recheck() {
+// recheck resets the streams of peers that may no longer use the protocol, and removes full rate limiters. It returns the time until
+// the next call.
+func (srv *Server) recheck() time.Duration {
 	srv.mu.Lock()
-	srv.rechecks = nil
 	open := maps.Clone(srv.streams)
 	maps.DeleteFunc(srv.rates, func(_ peer.ID, l *rate.Limiter) bool { return l.Tokens() >= float64(srv.limits.PerPeerBurst) })
-	srv.scheduleRecheck()
+	idle := len(open) == 0 && len(srv.rates) == 0
 	srv.mu.Unlock()
 	for s, cancel := range open {
 		if srv.access.Allow(s.Conn().RemotePeer(), srv.proto) != nil {
@@ -322,21 +291,22 @@ func (srv *Server) recheck() {
 			_ = s.ResetWithError(network.StreamGated)
 		}
 	}
+	if idle {
+		return time.Hour // or until the next stream
+	}
+	return srv.limits.RecheckEvery
 }
 
 // Serve serves a protocol with one request and one response for each stream. If the handler returns a [*Fault], the caller receives it.
 // The details of other errors stay on this node.
 func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim Limits,
-	handle func(ctx context.Context, from peer.ID, request *Request) (*Response, error)) (*Server, error) {
-	srv, err := newServer(h, a, proto, lim)
-	if err != nil {
-		return nil, err
-	}
+	handle func(ctx context.Context, from peer.ID, request *Request) (*Response, error)) *Server {
+	srv := newServer(h, a, proto, lim)
 	call := func(ctx context.Context, from peer.ID, s network.Stream) error {
 		return serveCall(ctx, srv, from, s, handle)
 	}
 	h.SetStreamHandler(proto, func(s network.Stream) { srv.serve(s, call) })
-	return srv, nil
+	return srv
 }
 
 func serveCall[Request, Response any](ctx context.Context, srv *Server, from peer.ID, s network.Stream,

@@ -45,10 +45,7 @@ type echo struct {
 
 func (p *pair) serve(t *testing.T, lim Limits, handle func(context.Context, peer.ID, *echo) (*echo, error)) *Server {
 	t.Helper()
-	srv, err := Serve(p.server, p.access, ProtocolSubmit, lim, handle)
-	if err != nil {
-		t.Fatal(err)
-	}
+	srv := Serve(p.server, p.access, ProtocolSubmit, lim, handle)
 	closing(t, srv)
 	return srv
 }
@@ -124,13 +121,10 @@ func TestMemberSendingRaftIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	var handled atomic.Int32
-	srv, err := ServeStream(p.server, p.access, ProtocolRaft, Limits{}, func(context.Context, peer.ID, network.Stream) error {
+	srv := ServeStream(p.server, p.access, ProtocolRaft, Limits{}, func(context.Context, peer.ID, network.Stream) error {
 		handled.Add(1)
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	closing(t, srv)
 	// The refusal arrives during protocol negotiation or at the first read.
 	s, err := p.client.NewStream(t.Context(), p.server.ID(), ProtocolRaft)
@@ -298,16 +292,13 @@ func TestServerCloseEndsHandlersAndWaits(t *testing.T) {
 	p := newPair(t, "a-2", onTCP)
 	var ended atomic.Bool
 	inside := make(chan struct{})
-	srv, err := ServeStream(p.server, p.access, ProtocolRaft, Limits{}, func(ctx context.Context, _ peer.ID, s network.Stream) error {
+	srv := ServeStream(p.server, p.access, ProtocolRaft, Limits{}, func(ctx context.Context, _ peer.ID, s network.Stream) error {
 		close(inside)
 		_, err := io.Copy(io.Discard, s)
 		<-ctx.Done()
 		ended.Store(true)
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	s, err := p.client.NewStream(t.Context(), p.server.ID(), ProtocolRaft)
 	if err != nil {
 		t.Fatal(err)
@@ -400,15 +391,12 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 		return RaftPeers{}, false
 	}}, fed.Document)
 	inside, ended := make(chan struct{}), make(chan error, 1)
-	srv, err := ServeStream(server, access, ProtocolRaft, Limits{RecheckEvery: 50 * time.Millisecond}, func(ctx context.Context, _ peer.ID, s network.Stream) error {
+	srv := ServeStream(server, access, ProtocolRaft, Limits{RecheckEvery: 50 * time.Millisecond}, func(ctx context.Context, _ peer.ID, s network.Stream) error {
 		close(inside)
 		_, err := io.Copy(io.Discard, s)
 		ended <- err
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	closing(t, srv)
 	s, err := client.NewStream(t.Context(), server.ID(), ProtocolRaft)
 	if err != nil {
@@ -426,10 +414,7 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 // Strangers that open streams of the join protocol and send nothing must not keep voters from using it.
 func TestSilentStrangersLeavePlacesForNodes(t *testing.T) {
 	p := newPair(t, "mallory-0", onTCP)
-	srv, err := Serve(p.server, p.access, ProtocolJoin, (&joinServer{}).limits(), sameAgain)
-	if err != nil {
-		t.Fatal(err)
-	}
+	srv := Serve(p.server, p.access, ProtocolJoin, (&joinServer{}).limits(), sameAgain)
 	closing(t, srv)
 	for i := range 16 {
 		h := newHost(t, testfed.Key(fmt.Sprint("silent-", i)))

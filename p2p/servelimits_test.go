@@ -67,14 +67,11 @@ func TestLimitsOfRegions(t *testing.T) {
 	connect(t, other, p.server)
 	release := make(chan struct{})
 	var inside atomic.Int32
-	srv, err := Serve(p.server, p.access, ProtocolEntries, Limits{ConcurrentMax: 3, PerPeerMax: 2, PerRegionMax: 2}, func(_ context.Context, _ peer.ID, in *echo) (*echo, error) {
+	srv := Serve(p.server, p.access, ProtocolEntries, Limits{ConcurrentMax: 3, PerPeerMax: 2, PerRegionMax: 2}, func(_ context.Context, _ peer.ID, in *echo) (*echo, error) {
 		inside.Add(1)
 		<-release
 		return in, nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() { _ = srv.Close() })
 	done := make(chan error, 3)
 	call := func(h host.Host) error {
@@ -115,10 +112,7 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 	fed := testfed.New(3, 1)
 	ofB, ofC := idOf(t, fed.Nodes["b"][0]), idOf(t, fed.Nodes["c"][0])
 	access := newAccessWith(t, AccessConfig{Region: "a", Foreign: func() map[peer.ID]ForeignVoter { return map[peer.ID]ForeignVoter{ofB: {Regions: []string{"c"}}} }}, fed.Document)
-	srv, err := ServeStream(newHost(t, testfed.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, PerRegionMax: 2}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	srv := ServeStream(newHost(t, testfed.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, PerRegionMax: 2}, nil)
 	var leave []func()
 	got := ""
 	for _, p := range []peer.ID{ofC, ofC, ofC, ofB, ofB, ofB} {
@@ -145,17 +139,11 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 func TestManyRegionsLeaveRoom(t *testing.T) {
 	const regions, lying = 100, 33
 	fed, names := testfed.New(regions, 5), testfed.RegionNames(regions)
-	access, err := NewAccess(AccessConfig{Region: names[0]})
-	if err != nil {
-		t.Fatal(err)
-	}
+	access := NewAccess(AccessConfig{Region: names[0]})
 	if err := access.SetDocument(fed.Document); err != nil {
 		t.Fatal(err)
 	}
-	srv, err := ServeStream(newHost(t, testfed.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, RoomForAll: true}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	srv := ServeStream(newHost(t, testfed.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, RoomForAll: true}, nil)
 	var leave []func()
 	takes := func(region string, voter int) bool {
 		_, done, ok := srv.admit(idOf(t, fed.Nodes[region][voter]), &held{})
@@ -207,10 +195,7 @@ func TestLimitsOfRate(t *testing.T) {
 
 func TestStrangersShareOneRate(t *testing.T) {
 	p := newPair(t, "mallory-0", onTCP)
-	srv, err := Serve(p.server, p.access, ProtocolJoin, Limits{StrangerPerSec: 0.001, StrangerBurst: 2}, sameAgain)
-	if err != nil {
-		t.Fatal(err)
-	}
+	srv := Serve(p.server, p.access, ProtocolJoin, Limits{StrangerPerSec: 0.001, StrangerBurst: 2}, sameAgain)
 	closing(t, srv)
 	busy := 0
 	for _, name := range []string{"mallory-1", "mallory-2", "mallory-3"} {
@@ -228,17 +213,5 @@ func TestStrangersShareOneRate(t *testing.T) {
 	var out echo
 	if err := Call(t.Context(), voter, p.server.ID(), ProtocolJoin, &echo{"x"}, &out); busy != 1 || err != nil {
 		t.Errorf("%d strangers turned away, want 1; the voter: %v", busy, err)
-	}
-}
-
-func TestLimitsValidate(t *testing.T) {
-	for _, lim := range []Limits{{RequestBytesMax: -1}, {ResponseBytesMax: -1}, {ConcurrentMax: -1}, {PerPeerMax: -1}, {PerRegionMax: -1}, {PerPeerBurst: -1},
-		{StrangerBurst: -1}, {Timeout: -1}, {PerPeerPerSecond: -1}, {StrangerPerSec: -1}, {RecheckEvery: -1}} {
-		if err := lim.withDefaults().validate(); err == nil {
-			t.Errorf("taken: %+v", lim)
-		}
-	}
-	if err := (Limits{}).withDefaults().validate(); err != nil {
-		t.Error(err)
 	}
 }

@@ -48,17 +48,6 @@ func copyLog(from *raft.InmemStore) (*raft.InmemStore, error) {
 	return to, nil
 }
 
-// removeCopies removes the copies of other regions' ledgers. The node creates them again.
-func (d *disk) removeCopies() {
-	d.mu.Lock()
-	list := d.copies
-	d.copies = make(map[string]copyPosition)
-	d.mu.Unlock()
-	for _, c := range list {
-		c.ledger.release(c.at)
-	}
-}
-
 // backup copies the disk of a stopped node.
 func (n *Node) backup() (*backup, error) {
 	n.closing.Wait()
@@ -80,6 +69,6 @@ func (n *Node) restore(b *backup) error {
 		return fmt.Errorf("sim: restore %s: it is running", n.Name())
 	}
 	n.disk.log, n.disk.states = b.log, b.states
-	n.disk.removeCopies()
+	clear(n.disk.copies) // the node copies the ledgers of other regions again
 	return errors.Join(os.RemoveAll(n.dir), os.CopyFS(n.dir, os.DirFS(b.files)))
 }

@@ -6,23 +6,17 @@ import (
 	"fmt"
 	"runtime/debug"
 	"runtime/pprof"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/bizra/bizra/internal/periodic"
 )
 
 // Watchdog runs outside of virtual time. If a goroutine waits for a mutex whose holder sleeps, virtual time stops silently and
 // forever. The watchdog notices and reports which goroutines wait.
 type Watchdog struct {
 	limit time.Duration
-	task  periodic.Task
-
-	mu       sync.Mutex
-	last     position
-	lastMove time.Time
+	timer *time.Timer
+	last  position
 }
 
 // position changes while a run makes progress.
@@ -35,35 +29,19 @@ type position struct {
 // NewWatchdog calls expired once, with the stacks of all goroutines, if a run makes no progress for the limit in real time. It must
 // be created and updated outside the bubble.
 func NewWatchdog(limit time.Duration, expired func(dump []byte)) *Watchdog {
-	d := &Watchdog{limit: limit, lastMove: time.Now()}
-	interval := max(1, limit/10)
-	d.task.Start(interval, func() time.Duration {
-		if !d.stuck() {
-			return interval
-		}
-		expired(goroutines())
-		return periodic.Done
-	})
-	return d
+	return &Watchdog{limit: limit, timer: time.AfterFunc(limit, func() { expired(goroutines()) })}
 }
 
-// Saw reports the progress of the run.
+// Saw reports the progress of the run. Only one goroutine at a time may call it.
 func (d *Watchdog) Saw(p Progress) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if now := (position{p.Phase, p.Virtual, p.NodesUp}); now != d.last {
-		d.last, d.lastMove = now, time.Now()
+	if now := (position{p.Phase, p.Virtual, p.NodesUp}); now != d.last && d.timer.Stop() {
+		d.last = now
+		d.timer.Reset(d.limit)
 	}
 }
 
-func (d *Watchdog) stuck() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return time.Since(d.lastMove) > d.limit
-}
-
 // Stop ends the watchdog.
-func (d *Watchdog) Stop() { d.task.Stop() }
+func (d *Watchdog) Stop() { d.timer.Stop() }
 
 // goroutines returns the stacks of all goroutines. Equal stacks are counted together, since there may be hundreds of thousands.
 func goroutines() []byte {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -59,12 +60,7 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	if c.Regions == 0 {
-		c.Regions = 4
-	}
-	if c.Voters == 0 {
-		c.Voters = 3
-	}
+	c.Regions, c.Voters, c.Logger = cmp.Or(c.Regions, 4), cmp.Or(c.Voters, 3), cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	if c.times == nil {
 		c.times = func(int, *region.Config) {}
 	}
@@ -79,17 +75,11 @@ func (c Config) withDefaults() Config {
 	if c.Change == nil {
 		c.Change = func(*federation.Document) {}
 	}
-	if c.Tap == nil {
-		c.Tap = func(peer.ID, peer.ID, protocol.ID, []byte) {}
-	}
 	if c.started == nil {
 		c.started = func() {}
 	}
 	if c.publishing == nil {
 		c.publishing = func(*Node, attest.Topic) {}
-	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	return c
 }
@@ -126,10 +116,7 @@ func (c Config) members(region int) int {
 
 // nodes returns the total number of nodes.
 func (c Config) nodes() int {
-	if c.Nodes != 0 {
-		return c.Nodes
-	}
-	return c.Regions * (c.Voters + c.Members)
+	return cmp.Or(c.Nodes, c.Regions*(c.Voters+c.Members))
 }
 
 // keyLabel returns the label from which a key is derived.

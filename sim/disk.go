@@ -56,7 +56,7 @@ func (d *disk) identity(dir string) (string, error) {
 	}
 	path := filepath.Join(dir, identityFile)
 	b, err := os.ReadFile(path) //nolint:gosec // in the simulator's own directory
-	if err == nil || !errors.Is(err, os.ErrNotExist) {
+	if !errors.Is(err, os.ErrNotExist) {
 		return string(b), err
 	}
 	st, err := store.OpenMemory(dir)
@@ -99,12 +99,8 @@ func (m *mount) remove(dir string) error {
 	}
 	m.disk.mu.Lock()
 	delete(m.disk.states, id)
-	c, ok := m.disk.copies[dir]
 	delete(m.disk.copies, dir)
 	m.disk.mu.Unlock()
-	if ok {
-		c.ledger.release(c.at)
-	}
 	return os.RemoveAll(dir)
 }
 

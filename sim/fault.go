@@ -1,12 +1,12 @@
 package sim
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 )
 
@@ -18,9 +18,10 @@ type Fault struct {
 	cfg     FaultConfig
 	begin   func(f *Fault, w *World) error // see [kind]
 	end     func() error                   // may be nil
-	random  *rand.Rand                     // safe for concurrent use
-	regions []string                       // chosen when the fault begins
-	victims []*Node
+	mu      sync.Mutex                     // guards random once the fault has begun
+	random  *rand.Rand
+	regions []string // chosen when the fault begins
+	victims []*Node  // chosen when a fault with a target begins
 	effects atomic.Int64
 }
 
@@ -31,7 +32,14 @@ func (f *Fault) Name() string { return f.cfg.Kind }
 func (f *Fault) TookEffect() int { return int(f.effects.Load()) }
 
 // Begin starts the fault.
-func (f *Fault) Begin(w *World) error { return f.begin(f, w) }
+func (f *Fault) Begin(w *World) error {
+	if f.cfg.Target != "" {
+		if err := f.chooseNodes(w); err != nil {
+			return err
+		}
+	}
+	return f.begin(f, w)
+}
 
 // End repairs everything: links work, crashed nodes start again, and liars stop lying.
 func (f *Fault) End(w *World) (err error) {
@@ -46,15 +54,12 @@ func (f *Fault) End(w *World) (err error) {
 // repair restarts every affected node, including those that shut themselves down, as a supervisor would.
 func (f *Fault) repair() (errs error) {
 	for _, n := range f.victims {
-		n.faults--
+		n.fault.Store(nil)
 		if x := n.Running(); x != nil && x.Failure() != nil {
 			errs = errors.Join(errs, n.Crash())
 		}
-		if n.Running() == nil {
-			errs = errors.Join(errs, n.Start(context.Background()))
-		}
 	}
-	return errs
+	return errors.Join(errs, start(f.victims))
 }
 
 // key identifies the fault's rules in [World.partition] and [World.impair].
@@ -83,7 +88,7 @@ func (f *Fault) chooseRegions(w *World) []string {
 }
 
 // chooseNodes chooses running nodes that no other fault affects.
-func (f *Fault) chooseNodes(w *World) ([]*Node, error) {
+func (f *Fault) chooseNodes(w *World) error {
 	f.victims = nil
 	for _, r := range f.chooseRegions(w) {
 		var candidates []*Node
@@ -111,29 +116,19 @@ func (f *Fault) chooseNodes(w *World) ([]*Node, error) {
 			order = []int{(f.cfg.Turn - 1) % len(candidates)}
 		}
 		for _, i := range order {
-			if n := candidates[i]; count > 0 && n.Running() != nil && n.faults == 0 {
+			if n := candidates[i]; count > 0 && n.Running() != nil && n.fault.CompareAndSwap(nil, f) {
 				f.victims = append(f.victims, n)
 				count--
 			}
 		}
 	}
 	if len(f.victims) == 0 {
-		return nil, fmt.Errorf("%w: %s of %s (%s)", errNoTarget, f.cfg.Target, strings.Join(f.regions, ", "), f.cfg.Kind)
+		return fmt.Errorf("%w: %s of %s (%s)", errNoTarget, f.cfg.Target, strings.Join(f.regions, ", "), f.cfg.Kind)
 	}
-	for _, n := range f.victims {
-		n.faults++
-	}
-	return f.victims, nil
+	return nil
 }
 
-// isVictim returns a function that reports whether the fault affects a node.
-func (f *Fault) isVictim() func(n *Node) bool {
-	set := map[*Node]bool{}
-	for _, n := range f.victims {
-		set[n] = true
-	}
-	return func(n *Node) bool { return set[n] }
-}
+func (f *Fault) affects(n *Node) bool { return n.fault.Load() == f }
 
 // inRegion returns a function that reports whether a node is in an affected region.
 func (f *Fault) inRegion() func(n *Node) bool {

@@ -63,7 +63,7 @@ func collude(f *Fault, w *World) error {
 }
 
 // restart stops the colluding regions, calls do for each of their voters, and starts the voters again.
-func (c *collusion) restart(do func(n *Node) error) error {
+func (c *collusion) restart(do func(n *Node) error) (err error) {
 	for _, r := range c.regions {
 		for _, n := range c.world.regions[r] {
 			if err := n.Stop(); err != nil {
@@ -77,13 +77,9 @@ func (c *collusion) restart(do func(n *Node) error) error {
 		}
 	}
 	for _, r := range c.regions {
-		for _, n := range c.world.Voters(r) {
-			if err := n.Start(context.Background()); err != nil {
-				return err
-			}
-		}
+		err = errors.Join(err, start(c.world.Voters(r)))
 	}
-	return nil
+	return err
 }
 
 // certify makes the first colluding region commit a proof and get a certificate for it, while some regions are cut off.
@@ -108,11 +104,7 @@ func (c *collusion) certify(cutOff map[string]bool, session string) error {
 func (c *collusion) startAll() (errs error) {
 	c.world.partition(c.key(), nil)
 	for _, r := range c.regions {
-		for _, n := range c.world.regions[r] {
-			if n.Running() == nil {
-				errs = errors.Join(errs, n.Start(context.Background()))
-			}
-		}
+		errs = errors.Join(errs, start(c.world.regions[r]))
 	}
 	return errs
 }

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -94,27 +93,20 @@ func NewFault(cfg FaultConfig) (*Fault, error) {
 	if k.everywhere && cfg.Regions == 0 && cfg.Share == 0 && len(cfg.Named) == 0 {
 		cfg.Share = 1
 	}
-	return &Fault{cfg: cfg, begin: k.begin, random: rand.New(&lockedSource{source: rand.NewPCG(cfg.Seed, uint64(cfg.Turn))})}, nil //nolint:gosec // not a secret
+	return &Fault{cfg: cfg, begin: k.begin, random: rand.New(rand.NewPCG(cfg.Seed, uint64(cfg.Turn)))}, nil //nolint:gosec // not a secret
 }
 
 func isPart(x float64) bool { return x >= 0 && x <= 1 } // false for NaN
 
-// lockedSource makes a random source safe for concurrent use.
-type lockedSource struct {
-	mu     sync.Mutex
-	source rand.Source
-}
-
-func (s *lockedSource) Uint64() uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.source.Uint64()
+// draw returns a random number from 0 to 1. It is safe for concurrent use.
+func (f *Fault) draw() float64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.random.Float64()
 }
 
 // chance reports whether the fault affects this write.
-func (f *Fault) chance() bool { return f.random.Float64() < f.cfg.Part }
+func (f *Fault) chance() bool { return f.draw() < f.cfg.Part }
 
 // randomDelay returns up to the fault's delay.
-func (f *Fault) randomDelay() time.Duration {
-	return time.Duration(f.random.Float64() * float64(f.cfg.Delay))
-}
+func (f *Fault) randomDelay() time.Duration { return time.Duration(f.draw() * float64(f.cfg.Delay)) }

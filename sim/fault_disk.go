@@ -103,17 +103,13 @@ func failedWrite(m *machineState, d time.Duration) { m.writesFail.Store(d > 0) }
 
 // tearWrite interrupts a node's next write by a power failure.
 func tearWrite(f *Fault, w *World) error {
-	nodes, err := f.chooseNodes(w)
-	if err != nil {
-		return err
-	}
-	for _, n := range nodes {
+	for _, n := range f.victims {
 		n.machine.hits.Store(0)
 		n.machine.tearNext.Store(true)
 	}
 	w.cutOffMachines(f)
 	f.end = func() (errs error) {
-		for _, n := range nodes {
+		for _, n := range f.victims {
 			if n.machine.tearNext.Swap(false) {
 				continue // the node has written nothing
 			}

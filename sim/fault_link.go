@@ -84,11 +84,7 @@ func (f *Fault) cut(w *World, rule func(from, to *Node) bool) {
 
 // cutOneWay drops everything that some nodes send. They still receive.
 func cutOneWay(f *Fault, w *World) error {
-	if _, err := f.chooseNodes(w); err != nil {
-		return err
-	}
-	isVictim := f.isVictim()
-	f.cut(w, func(from, _ *Node) bool { return isVictim(from) })
+	f.cut(w, func(from, _ *Node) bool { return f.affects(from) })
 	return nil
 }
 

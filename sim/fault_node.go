@@ -26,12 +26,8 @@ func nodeFaults() map[string]kind {
 
 // takeDown takes nodes down until the fault ends.
 func takeDown(down func(*Node) error) func(*Fault, *World) error {
-	return func(f *Fault, w *World) error {
-		nodes, err := f.chooseNodes(w)
-		if err != nil {
-			return err
-		}
-		for _, n := range nodes {
+	return func(f *Fault, _ *World) error {
+		for _, n := range f.victims {
 			if err := down(n); err != nil {
 				return err
 			}
@@ -54,25 +50,20 @@ func (n *Node) wipe() error {
 	if n.Running() != nil {
 		return fmt.Errorf("sim: wipe %s: it is running", n.Name())
 	}
-	n.disk.removeCopies()
 	n.disk = newDisk()
 	return errors.Join(os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700))
 }
 
 // onMachines changes the machines of nodes. It calls change with the fault's delay, and at the end with the negative of it.
 func onMachines(change func(m *machineState, d time.Duration)) func(*Fault, *World) error {
-	return func(f *Fault, w *World) error {
-		nodes, err := f.chooseNodes(w)
-		if err != nil {
-			return err
-		}
+	return func(f *Fault, _ *World) error {
 		d := cmp.Or(f.cfg.Delay, 1)
-		for _, n := range nodes {
+		for _, n := range f.victims {
 			n.machine.hits.Store(0)
 			change(&n.machine, d)
 		}
 		f.end = func() error {
-			for _, n := range nodes {
+			for _, n := range f.victims {
 				change(&n.machine, -d)
 				f.effects.Add(n.machine.hits.Swap(0))
 			}
@@ -119,9 +110,8 @@ func slowNode(f *Fault, w *World) error {
 	if err := onMachines(slowDisk)(f, w); err != nil {
 		return err
 	}
-	isVictim := f.isVictim()
 	w.impair(f.key(), func(from, _ *Node, _ protocol.ID, _ time.Duration) (i memnet.Impairment) {
-		if isVictim(from) {
+		if f.affects(from) {
 			f.effects.Add(1)
 			i.Delay = f.cfg.Delay
 		}

@@ -57,10 +57,10 @@ type attacker struct {
 // method describes an attack.
 type method struct {
 	interval time.Duration
-	drops    func(*pb.Message) bool                        // messages that they do not relay; may be nil
-	rpcs     func(a *attack, round int) ([]*pb.RPC, error) // sent to every peer at each interval; may be nil
-	raw      func(round int) []byte                        // the same as bytes
-	surround bool                                          // attack a single member
+	drops    func(*pb.Message) bool               // messages that they do not relay; may be nil
+	rpcs     func(a *attack, round int) []*pb.RPC // sent to every peer at each interval; may be nil
+	raw      func(round int) []byte               // the same as bytes
+	surround bool                                 // attack a single member
 }
 
 // attack runs on every attacker in a goroutine of its own.
@@ -74,14 +74,9 @@ type attack struct {
 // attack begins a fault. When it ends, the attackers become honest nodes again, though their peers may still penalize them.
 func (m method) attack(f *Fault, w *World) error {
 	a := &attack{Fault: f, method: m, world: w}
-	nodes, err := a.chooseNodes(w)
-	if err != nil {
-		return err
-	}
 	if a.surround {
-		attacks := a.isVictim()
-		for _, n := range w.regions[nodes[0].Region][w.cfg.Voters:] {
-			if n.Running() != nil && !attacks(n) {
+		for _, n := range w.regions[f.victims[0].Region][w.cfg.Voters:] {
+			if n.Running() != nil && !f.affects(n) {
 				a.victim = n
 			}
 		}
@@ -94,12 +89,12 @@ func (m method) attack(f *Fault, w *World) error {
 	f.end = func() error {
 		cancel()
 		running.Wait()
-		for _, n := range nodes {
+		for _, n := range f.victims {
 			a.effects.Add(n.attacker.Swap(&attacker{}).dropped.Load())
 		}
 		return nil
 	}
-	for _, n := range nodes {
+	for _, n := range f.victims {
 		n.attacker.Store(&attacker{drops: a.drops})
 		if a.victim != nil {
 			if err := n.host.Connect(ctx, peer.AddrInfo{ID: a.victim.ID}); err != nil {
@@ -113,37 +108,29 @@ func (m method) attack(f *Fault, w *World) error {
 
 func (a *attack) run(ctx context.Context, n *Node) {
 	for round := 0; ctx.Err() == nil; round++ {
-		writes, err := a.writes(round)
-		if err != nil {
-			a.world.Auditor.Note("%s: %v", a.cfg.Kind, err)
-		}
-		a.send(n, writes)
+		a.send(n, a.writes(round))
 		_ = periodic.Sleep(ctx, a.interval)
 	}
 }
 
-func (a *attack) writes(round int) (writes [][]byte, err error) {
+func (a *attack) writes(round int) (writes [][]byte) {
 	if a.raw != nil {
-		return [][]byte{a.raw(round)}, nil
+		return [][]byte{a.raw(round)}
 	}
-	if a.rpcs == nil {
-		return nil, nil
-	}
-	rpcs, err := a.rpcs(a, round)
-	for _, rpc := range rpcs {
-		b, e := rpcwire.Encode(rpc)
-		if err = errors.Join(err, e); e == nil {
-			writes = append(writes, b)
+	if a.rpcs != nil {
+		for _, rpc := range a.rpcs(a, round) {
+			writes = append(writes, rpcwire.Encode(rpc))
 		}
 	}
-	return writes, err
+	return writes
 }
 
 // attackTimeout is how long an attacker waits for a peer that has stopped reading.
 const attackTimeout = time.Second
 
 func (a *attack) send(n *Node, writes [][]byte) {
-	for _, s := range n.gossip.all() {
+	for key := range n.gossip.Range {
+		s, _ := key.(*gossipStream)
 		if a.victim != nil && s.Conn().RemotePeer() != a.victim.ID {
 			continue
 		}
@@ -169,50 +156,50 @@ func (a *attack) topics() (names []string) {
 }
 
 // spam refers to an unknown version of the document, so honest nodes ignore it without a penalty.
-func spam(a *attack, round int) (list []*pb.RPC, _ error) {
+func spam(a *attack, round int) (list []*pb.RPC) {
 	for i := range 10 {
 		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version + 1, Payload: fmt.Appendf(nil, "spam %d %d %p", round, i, a)}
 		list = append(list, a.message(gossip.Topic{Kind: gossip.Certificates}, 0, m.Encode()))
 	}
-	return list, nil
+	return list
 }
 
-func invalid(a *attack, round int) ([]*pb.RPC, error) {
-	return []*pb.RPC{a.message(gossip.Topic{Kind: gossip.Certificates}, 0, fmt.Appendf(nil, "invalid %d", round))}, nil
+func invalid(a *attack, round int) []*pb.RPC {
+	return []*pb.RPC{a.message(gossip.Topic{Kind: gossip.Certificates}, 0, fmt.Appendf(nil, "invalid %d", round))}
 }
 
-func gossipReplay(a *attack, round int) (list []*pb.RPC, _ error) {
+func gossipReplay(a *attack, round int) (list []*pb.RPC) {
 	for _, c := range a.world.Auditor.contradiction.some(4) {
 		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.note}
 		list = append(list, a.message(gossip.Topic{Kind: gossip.Certificates}, round, m.Encode()))
 	}
-	return list, nil
+	return list
 }
 
-func grab(a *attack, _ int) ([]*pb.RPC, error) { return []*pb.RPC{rpcwire.Graft(a.topics()...)}, nil }
+func grab(a *attack, _ int) []*pb.RPC { return []*pb.RPC{rpcwire.Graft(a.topics()...)} }
 
-func graftFlood(a *attack, _ int) ([]*pb.RPC, error) {
-	return []*pb.RPC{rpcwire.Graft(a.topics()...), rpcwire.Prune(a.topics()...)}, nil
+func graftFlood(a *attack, _ int) []*pb.RPC {
+	return []*pb.RPC{rpcwire.Graft(a.topics()...), rpcwire.Prune(a.topics()...)}
 }
 
-func ihaves(a *attack, round int) ([]*pb.RPC, error) {
+func ihaves(a *attack, round int) []*pb.RPC {
 	ids := make([]string, 500)
 	for i := range ids {
 		ids[i] = fmt.Sprintf("%010d%010d", round, i)
 	}
-	return []*pb.RPC{rpcwire.IHave(a.topics()[0], ids)}, nil
+	return []*pb.RPC{rpcwire.IHave(a.topics()[0], ids)}
 }
 
-func iwants(a *attack, _ int) ([]*pb.RPC, error) {
+func iwants(a *attack, _ int) []*pb.RPC {
 	var ids []string
 	for _, c := range a.world.Auditor.contradiction.some(100) {
 		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.note}
-		ids = append(ids, gossip.WireID(a.message(gossip.Topic{Kind: gossip.Certificates}, 0, m.Encode()).Publish[0]))
+		ids = append(ids, gossip.MessageID(a.message(gossip.Topic{Kind: gossip.Certificates}, 0, m.Encode()).Publish[0]))
 	}
 	if len(ids) == 0 {
-		return nil, nil
+		return nil
 	}
-	return []*pb.RPC{rpcwire.IWant(slices.Repeat(ids, 1+100/len(ids)))}, nil
+	return []*pb.RPC{rpcwire.IWant(slices.Repeat(ids, 1+100/len(ids)))}
 }
 
 func oversized(int) []byte {
@@ -244,11 +231,7 @@ func sybil(f *Fault, w *World) error {
 	}
 	all := w.All()
 	for i := range max(1, int(f.cfg.Part*float64(len(all)))) {
-		key, err := hostKey(testfed.Key(fmt.Sprintf("stranger %d %d %p", f.cfg.Seed, i, f)))
-		if err != nil {
-			return err
-		}
-		h, err := w.net.NewHost(key)
+		h, err := w.net.NewHost(p2p.HostKey(testfed.Key(fmt.Sprintf("stranger %d %d %p", f.cfg.Seed, i, f))))
 		if err != nil {
 			return err
 		}

@@ -20,13 +20,13 @@ import (
 
 func regionFaults() map[string]kind {
 	return map[string]kind{
-		"equivocate": {what: "a region signs two checkpoints of the same size", begin: lie(equivocate)},
-		"rewrite":    {what: "a region starts its ledger again", begin: lie(rewrite)},
-		"bad-entry":  {what: "a region presents a refused entry as accepted", begin: lie(badEntry)},
-		"silent":     {what: "a region attests nothing and relays nothing", begin: lie(silence)},
+		"equivocate": {what: "a region signs two checkpoints of the same size", begin: lieEach(equivocate)},
+		"rewrite":    {what: "a region starts its ledger again", begin: lieEach(rewrite)},
+		"bad-entry":  {what: "a region presents a refused entry as accepted", begin: lieEach(badEntry)},
+		"silent":     {what: "a region attests nothing and relays nothing", begin: lieEach(silence)},
 		"vote-all":   {what: "regions cosign a checkpoint that one of them has invented", begin: lie(voteAll)},
 		"vote-late":  {what: "a region votes late", delay: 5 * time.Second, begin: lie(voteLate)},
-		"replay":     {what: "a region repeats old messages", begin: lie(replay)},
+		"replay":     {what: "a region repeats old messages", begin: lieEach(replay)},
 		"collude":    {what: "as many regions as two quorums share run their ledgers twice", begin: collude},
 	}
 }
@@ -54,6 +54,16 @@ func lie(tell func(f *Fault, w *World, liars []*Liar) error) func(*Fault, *World
 	}
 }
 
+// lieEach is [lie] for regions that lie independently of each other.
+func lieEach(tell func(w *World, x *Liar) error) func(*Fault, *World) error {
+	return lie(func(_ *Fault, w *World, liars []*Liar) (err error) {
+		for _, x := range liars {
+			err = errors.Join(err, tell(w, x))
+		}
+		return err
+	})
+}
+
 // leader waits until a region has a leader.
 func (w *World) leader(region string) (n *Node, err error) {
 	err = w.Within(context.Background(), 20*time.Second, region+" to have a leader", func() (bool, error) {
@@ -70,14 +80,11 @@ func (w *World) lastSeal(region string) (seal *fsm.Seal, err error) {
 		return nil, err
 	}
 	err = n.read(func(v *fsm.View) (err error) {
-		if v.Seals() == 0 {
-			return fsm.ErrNotFound
-		}
-		seal, err = v.SealAt(v.Seals() - 1)
+		seal, err = v.LastSeal()
 		return err
 	})
 	if err == nil && seal == nil {
-		err = errNotRunning
+		err = fmt.Errorf("sim: region %s has no seal yet", region)
 	}
 	return seal, err
 }
@@ -97,81 +104,59 @@ func (l *Liar) tellEveryone(messages ...[]byte) {
 }
 
 // equivocate signs another checkpoint of the same size as the last one.
-func equivocate(_ *Fault, w *World, liars []*Liar) error {
-	for _, x := range liars {
-		seal, err := w.lastSeal(x.Region)
-		if err != nil {
-			return err
-		}
-		other := *seal.Checkpoint()
-		other.State[7] ^= 1
-		message, err := x.Checkpoint(&other)
-		if err != nil {
-			return err
-		}
+func equivocate(w *World, x *Liar) error {
+	seal, err := w.lastSeal(x.Region)
+	if err != nil {
+		return err
+	}
+	other := seal.Checkpoint()
+	other.State[7] ^= 1
+	message, err := x.Checkpoint(other)
+	if err == nil {
 		x.tellEveryone(message)
 	}
+	return err
+}
+
+// rewrite founds a region again with its old keys.
+func rewrite(w *World, x *Liar) error {
+	for _, n := range w.Nodes(x.Region) {
+		if err := errors.Join(n.Stop(), n.wipe(), n.found()); err != nil {
+			return err
+		}
+	}
+	if err := start(w.Nodes(x.Region)); err != nil {
+		return err
+	}
+	n, err := w.leader(x.Region)
+	if err != nil {
+		return err
+	}
+	if _, err := w.Submit(context.Background(), n); err != nil {
+		w.Auditor.Note("%s: the new ledger refused a proof: %v", x.Region, err)
+	}
+	x.lies.Add(1)
 	return nil
 }
 
-// rewrite founds regions again with their old keys.
-func rewrite(_ *Fault, w *World, liars []*Liar) error {
-	for _, x := range liars {
-		for _, n := range w.Nodes(x.Region) {
-			if err := n.Stop(); err != nil {
-				return err
-			}
-			if err := n.wipe(); err != nil {
-				return err
-			}
-			if n.Votes {
-				if err := n.found(); err != nil {
-					return err
-				}
-			}
-		}
-		for _, n := range w.Nodes(x.Region) {
-			if err := n.Start(context.Background()); err != nil {
-				return err
-			}
-		}
-		n, err := w.leader(x.Region)
-		if err != nil {
-			return err
-		}
-		if _, err := w.Submit(context.Background(), n); err != nil {
-			w.Auditor.Note("%s: the new ledger refused a proof: %v", x.Region, err)
-		}
-		x.lies.Add(1)
+// badEntry makes a region present a refused entry as accepted.
+func badEntry(w *World, x *Liar) error {
+	if err := x.Replace(fmt.Sprintf(`"code":%d`, pci.RejectIhsanBelowMin), `"code":0`); err != nil {
+		return err
 	}
-	return nil
+	n, err := w.leader(x.Region)
+	if err != nil {
+		return err
+	}
+	o, err := w.open(context.Background(), n, "unfit", func(p *pci.Draft) { p.IhsanScore = 0.5 })
+	if err == nil && (o.Reject != nil || !o.Receipt.HasEntry || o.Receipt.Code != pci.RejectIhsanBelowMin) {
+		err = fmt.Errorf("the gates did not refuse a proof with a low score: %+v", o)
+	}
+	return err
 }
 
-// badEntry makes regions present a refused entry as accepted.
-func badEntry(_ *Fault, w *World, liars []*Liar) error {
-	for _, x := range liars {
-		if err := x.Replace(fmt.Sprintf(`"code":%d`, pci.RejectIhsanBelowMin), `"code":0`); err != nil {
-			return err
-		}
-		n, err := w.leader(x.Region)
-		if err != nil {
-			return err
-		}
-		o, err := w.open(context.Background(), n, "unfit", func(p *pci.Draft) { p.IhsanScore = 0.5 })
-		if err != nil {
-			return err
-		}
-		if o.Reject != nil || !o.Receipt.HasEntry || o.Receipt.Code != pci.RejectIhsanBelowMin {
-			return fmt.Errorf("the gates did not refuse a proof with a low score: %+v", o)
-		}
-	}
-	return nil
-}
-
-func silence(_ *Fault, _ *World, liars []*Liar) error {
-	for _, x := range liars {
-		x.silent.Store(true)
-	}
+func silence(_ *World, x *Liar) error {
+	x.silent.Store(true)
 	return nil
 }
 
@@ -218,36 +203,35 @@ func voteLate(f *Fault, w *World, _ []*Liar) error {
 	return nil
 }
 
-// replay makes the regions send their old messages about every seal again.
-func replay(_ *Fault, w *World, liars []*Liar) error {
-	for _, x := range liars {
-		var old [][]byte
-		for _, r := range w.names {
-			for _, seal := range w.sealsOf(r) {
-				if r == x.Region {
-					message, err := x.Checkpoint(seal.Checkpoint())
-					if err != nil {
-						return err
-					}
-					old = append(old, message)
-					continue
-				}
-				line, err := certificate.Cosign(seal.Body(), x.Region, w.Fed.Cosign[x.Region], seal.TimeMillis/1000)
-				if err != nil {
-					return err
-				}
-				old = append(old, attest.EncodeCosignature(w.Fed.Document.Version, x.Region, seal.Body(), line))
+// replay makes a region send its old messages about every seal again.
+func replay(w *World, x *Liar) error {
+	var old [][]byte
+	for _, r := range w.names {
+		for _, seal := range w.sealsOf(r) {
+			message, err := x.statementOn(seal)
+			if err != nil {
+				return err
 			}
+			old = append(old, message)
 		}
-		for _, c := range w.Auditor.contradiction.some(100) {
-			old = append(old, x.message(attest.KindCertificate, c.note))
-		}
-		if len(old) == 0 {
-			return errors.New("there are no old messages yet")
-		}
-		x.tellEveryone(old...)
 	}
+	for _, c := range w.Auditor.contradiction.some(100) {
+		old = append(old, x.message(attest.KindCertificate, c.note))
+	}
+	if len(old) == 0 {
+		return errors.New("there are no old messages yet")
+	}
+	x.tellEveryone(old...)
 	return nil
+}
+
+// statementOn returns the region's checkpoint if the seal is its own, and otherwise its cosignature.
+func (l *Liar) statementOn(seal *fsm.Seal) ([]byte, error) {
+	if c := seal.Checkpoint(); c.Region() == l.Region {
+		return l.Checkpoint(c)
+	}
+	line, err := certificate.Cosign(seal.Body(), l.Region, l.world.Fed.Cosign[l.Region], seal.TimeMillis/1000)
+	return attest.EncodeCosignature(l.world.Fed.Document.Version, l.Region, seal.Body(), line), err
 }
 
 // sealsOf returns all seals of a region, or none if it has no leader.

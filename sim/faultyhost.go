@@ -61,7 +61,7 @@ func (h *faultyHost) NewStream(ctx context.Context, p peer.ID, protos ...protoco
 		return s, err
 	}
 	g := &gossipStream{Stream: s, node: h.node}
-	h.node.gossip.add(g)
+	h.node.gossip.Store(g, nil)
 	return g, nil
 }
 
@@ -104,48 +104,20 @@ func (s *gossipStream) filter(b []byte, dropped *atomic.Int64, drops func(*pb.Me
 	if rpcwire.Empty(rpc) {
 		return len(b), nil
 	}
-	rest, err := rpcwire.Encode(rpc)
-	if err != nil {
-		return 0, err
-	}
-	if _, err = s.write(rest); err != nil {
+	if _, err := s.write(rpcwire.Encode(rpc)); err != nil {
 		return 0, err
 	}
 	return len(b), nil
 }
 
 func (s *gossipStream) Close() error {
-	s.node.gossip.remove(s)
+	s.node.gossip.Delete(s)
 	return s.Stream.Close()
 }
 
 func (s *gossipStream) Reset() error {
-	s.node.gossip.remove(s)
+	s.node.gossip.Delete(s)
 	return s.Stream.Reset()
-}
-
-// gossipStreams holds a node's open outgoing gossip streams.
-type gossipStreams struct {
-	mu   sync.Mutex
-	list []*gossipStream
-}
-
-func (x *gossipStreams) add(s *gossipStream) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.list = append(x.list, s)
-}
-
-func (x *gossipStreams) remove(s *gossipStream) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.list = slices.DeleteFunc(x.list, func(o *gossipStream) bool { return o == s })
-}
-
-func (x *gossipStreams) all() []*gossipStream {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return slices.Clone(x.list)
 }
 
 // entriesStream is a stream on which a node serves its ledger.

@@ -106,7 +106,7 @@ func (c *contradiction) some(most int) (list []certified) {
 	c.auditor.mu.Lock()
 	defer c.auditor.mu.Unlock()
 	for _, region := range c.auditor.world.names {
-		for _, size := range slices.Backward(sizesOf(c.certified[region])) {
+		for _, size := range slices.Backward(slices.Sorted(maps.Keys(c.certified[region]))) {
 			if len(list) == most {
 				return list
 			}

@@ -127,14 +127,11 @@ func (s *states) audit() error {
 			return nil
 		}
 		return s.auditor.eachLedger(region, func(n *Node, v *fsm.View) error {
-			if v.Seals() == 0 {
-				return nil
-			}
-			seal, err := v.SealAt(v.Seals() - 1)
+			seal, err := v.LastSeal()
 			if errors.Is(err, fsm.ErrNotFound) {
 				return nil
 			}
-			if err == nil {
+			if seal != nil {
 				s.seal(n, region, seal)
 			}
 			return err

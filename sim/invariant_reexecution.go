@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 )
 
@@ -62,51 +63,37 @@ func (r *reexecution) auditRegion(region string) error {
 
 // prefixes compares new certificates with the entries that were executed before.
 func (r *reexecution) prefixes(m *fsm.Machine, region string) error {
-	v, err := m.View()
-	if err != nil {
-		return err
-	}
-	return errors.Join(r.auditor.contradiction.prefixes(region, m.Size(), v.Ledger().Root), v.Close())
+	return fsm.WithView(m, func(v *fsm.View) error { return r.auditor.contradiction.prefixes(region, m.Size(), v.Ledger().Root) })
 }
 
 // forked reports whether a ledger differs from the auditor's replica.
 func (r *reexecution) forked(m *fsm.Machine, from *fsm.View) bool {
-	v, err := m.View()
-	if err != nil {
-		return false
-	}
-	defer func() { _ = v.Close() }()
-	own, err := v.Ledger().Root(m.Size())
-	if err != nil {
-		return false
-	}
-	other, err := from.Ledger().Root(m.Size())
-	return err == nil && own != other
+	own, err1 := fsm.Query(m, func(v *fsm.View) (ledger.Hash, error) { return v.Ledger().Root(m.Size()) })
+	other, err2 := from.Ledger().Root(m.Size())
+	return err1 == nil && err2 == nil && own != other
 }
 
 // holds reports whether a ledger contains a certified checkpoint.
 func (r *reexecution) holds(v *fsm.View, region string, size int64) bool {
+	s, err := sealFrom(v, size)
+	c, ok := r.auditor.contradiction.of(region, size)
+	return err == nil && ok && s.Size == size && bytes.Equal(s.Body(), c.body)
+}
+
+// sealFrom returns the first seal of at least size entries.
+func sealFrom(v *fsm.View, size int64) (*fsm.Seal, error) {
 	number, err := v.SealFrom(size)
 	if err != nil {
-		return false
+		return nil, err
 	}
-	s, err := v.SealAt(number)
-	if err != nil {
-		return false
-	}
-	c, ok := r.auditor.contradiction.of(region, size)
-	return ok && s.Size == size && bytes.Equal(s.Body(), c.body)
+	return v.SealAt(number)
 }
 
 // execute applies entries up to a certified size and compares the result with every certificate on the way.
 func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to int64) error {
 	r.from = from
 	for m.Size() < to {
-		number, err := from.SealFrom(m.Size() + 1)
-		if err != nil {
-			return err
-		}
-		s, err := from.SealAt(number)
+		s, err := sealFrom(from, m.Size()+1)
 		if err != nil {
 			return err
 		}

@@ -12,8 +12,7 @@ func (n *Node) Attestation() attest.Status {
 	if up == nil {
 		return attest.Status{}
 	}
-	st, _ := up.AttestStatus()
-	return st
+	return up.AttestStatus()
 }
 
 // Alarms returns how often nodes raised an alarm about a region.

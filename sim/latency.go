@@ -34,17 +34,16 @@ var measured []byte
 // ReadMatrix reads CSV with a header and the columns from, to and round trip in milliseconds, with a line for each direction.
 // The one-way latency is half of the mean of both directions.
 func ReadMatrix(r io.Reader) (*Matrix, error) {
-	rows, err := csv.NewReader(r).ReadAll()
+	lines := csv.NewReader(r)
+	lines.FieldsPerRecord = 3
+	rows, err := lines.ReadAll()
 	if err != nil {
 		return nil, fmt.Errorf("sim: read latencies: %w", err)
 	}
-	m := &Matrix{oneWay: map[[2]string]time.Duration{}, shortest: map[[2]string]time.Duration{}}
+	m := &Matrix{oneWay: map[[2]string]time.Duration{}}
 	for i, row := range rows {
 		if i == 0 {
 			continue
-		}
-		if len(row) != 3 {
-			return nil, fmt.Errorf("sim: read latencies: line %d has %d fields, want 3", i+1, len(row))
 		}
 		millis, err := strconv.ParseFloat(row[2], 64)
 		if err != nil || millis < 0 {
@@ -65,25 +64,13 @@ func ReadMatrix(r io.Reader) (*Matrix, error) {
 			}
 		}
 	}
-	m.findShortest()
+	m.shortest = maps.Clone(m.oneWay)
+	for _, via := range m.Places { // the Floyd–Warshall algorithm
+		for pair, d := range m.shortest {
+			m.shortest[pair] = min(d, m.Shortest(pair[0], via)+m.Shortest(via, pair[1]))
+		}
+	}
 	return m, nil
-}
-
-// findShortest runs the Floyd–Warshall algorithm.
-func (m *Matrix) findShortest() {
-	for _, a := range m.Places {
-		for _, b := range m.Places {
-			m.shortest[[2]string{a, b}] = m.oneWay[[2]string{a, b}]
-		}
-	}
-	for _, via := range m.Places {
-		for _, a := range m.Places {
-			for _, b := range m.Places {
-				pair := [2]string{a, b}
-				m.shortest[pair] = min(m.shortest[pair], m.shortest[[2]string{a, via}]+m.shortest[[2]string{via, b}])
-			}
-		}
-	}
 }
 
 // OneWay returns the one-way latency between two places, or inside one.
@@ -144,7 +131,10 @@ func (w *World) latency(from, to peer.ID) time.Duration {
 // partition cuts every one-way link for which the rule returns true, until it is called again with the same key. A nil rule
 // restores the links.
 func (w *World) partition(key string, rule func(from, to *Node) bool) {
-	rules := setRule(w.partitions, key, rule, rule != nil)
+	if w.partitions[key] = rule; rule == nil {
+		delete(w.partitions, key)
+	}
+	rules := slices.Collect(maps.Values(w.partitions))
 	if len(rules) == 0 {
 		w.net.Partition(nil)
 		return
@@ -160,7 +150,10 @@ type impairmentRule = func(from, to *Node, proto protocol.ID, latency time.Durat
 
 // impair applies a rule to every write, until it is called again with the same key. Several rules add up.
 func (w *World) impair(key string, rule impairmentRule) {
-	rules := setRule(w.impairments, key, rule, rule != nil)
+	if w.impairments[key] = rule; rule == nil {
+		delete(w.impairments, key)
+	}
+	rules := slices.Collect(maps.Values(w.impairments))
 	if len(rules) == 0 {
 		w.net.Impair(nil)
 		return
@@ -177,13 +170,4 @@ func (w *World) impair(key string, rule impairmentRule) {
 		}
 		return sum
 	})
-}
-
-func setRule[R any](rules map[string]R, key string, rule R, set bool) []R {
-	if set {
-		rules[key] = rule
-	} else {
-		delete(rules, key)
-	}
-	return slices.Collect(maps.Values(rules))
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/p2p"
 )
@@ -115,18 +116,8 @@ func (l *Liar) changeTimes(logs []*raft.Log) error {
 		if err := cbor.Unmarshal(command[1], &millis); err != nil || millis == 0 {
 			continue // a seal has no time
 		}
-		mode, err := cbor.CoreDetEncOptions().EncMode()
-		if err != nil {
-			return err
-		}
-		if command[1], err = mode.Marshal((*change)(millis)); err != nil {
-			return err
-		}
-		b, err := mode.Marshal(command)
-		if err != nil {
-			return err
-		}
-		log.Data = append(log.Data[:1:1], b...)
+		command[1] = certificate.Marshal((*change)(millis))
+		log.Data = append(log.Data[:1:1], certificate.Marshal(command)...)
 		l.changed[log.Index] = true
 		l.lies.Add(1)
 	}

@@ -52,10 +52,7 @@ func (w *World) forgery(t *testing.T, liar *Node, session string) *fsm.Machine {
 // serveForged makes a member serve a forged ledger to another member.
 func (w *World) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follow.Server {
 	t.Helper()
-	access, err := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region})
-	if err != nil {
-		t.Fatal(err)
-	}
+	access := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region})
 	invitation, err := w.invite(to)
 	if err = errors.Join(err, access.SetDocument(w.Fed.Document)); err != nil {
 		t.Fatal(err)
@@ -63,7 +60,7 @@ func (w *World) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follo
 	if _, err := access.Admit(to.ID, invitation); err != nil {
 		t.Fatal(err)
 	}
-	srv, err := follow.Serve(follow.ServerConfig{Host: liar.host, Access: access, Region: liar.Region, Source: follow.Source{Feed: follow.NewFeed(m.Size()),
+	srv := follow.Serve(follow.ServerConfig{Host: liar.host, Access: access, Region: liar.Region, Source: follow.Source{Feed: follow.NewFeed(m.Size()),
 		Age: func() time.Duration { return 0 }, Lend: func(read func(*fsm.View) error) error {
 			v, err := m.View()
 			if err != nil {

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
@@ -19,12 +20,7 @@ func Markets(d *federation.Document) {
 
 // markets reports whether a region has a market.
 func (w *World) markets() bool {
-	for i := range w.Fed.Document.Regions {
-		if w.Fed.Document.Regions[i].Market != nil {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(w.Fed.Document.Regions, func(r federation.Region) bool { return r.Market != nil })
 }
 
 // Each region has this many owners with an agent each. Every owner gets twice the credits of the one before and

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -142,16 +143,11 @@ func (m *measures) certificates() (count int) {
 func (m *measures) everywhere() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	lied := map[string]bool{}
-	for n := range m.numbers {
-		lied[n.Region] = lied[n.Region] || n.liar.Load() != nil
-	}
 	for region, of := range m.spread {
-		if lied[region] {
+		if m.world.lies(region) {
 			continue
 		}
-		sizes := sizesOf(of)
-		newest := of[sizes[len(sizes)-1]]
+		newest := of[slices.Max(slices.Collect(maps.Keys(of)))]
 		if newest.count == len(m.numbers) {
 			continue
 		}
@@ -167,7 +163,7 @@ func (m *measures) everywhere() bool {
 // fillSkipped handles nodes that skipped a certificate. The next one covers it, so they get that one's time.
 func (m *measures) fillSkipped() {
 	for _, of := range m.spread {
-		sizes := sizesOf(of)
+		sizes := slices.Sorted(maps.Keys(of))
 		for s := len(sizes) - 2; s >= 0; s-- {
 			a, next := of[sizes[s]], of[sizes[s+1]]
 			for i := range a.took {
@@ -179,17 +175,9 @@ func (m *measures) fillSkipped() {
 	}
 }
 
-func sizesOf[T any](of map[int64]T) (sizes []int64) {
-	for size := range of {
-		sizes = append(sizes, size)
-	}
-	slices.Sort(sizes)
-	return sizes
-}
-
 // attestedAt returns when the first certificate that covers an entry was published.
 func (m *measures) attestedAt(region string, index int64) (at time.Time, ok bool) {
-	for _, size := range sizesOf(m.spread[region]) {
+	for _, size := range slices.Sorted(maps.Keys(m.spread[region])) {
 		if size > index {
 			return m.spread[region][size].at, true
 		}

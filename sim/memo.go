@@ -3,55 +3,56 @@ package sim
 import (
 	"crypto/ed25519"
 	"crypto/sha256"
-	"errors"
 	"maps"
+	"slices"
 	"sync"
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sim/report"
 )
 
 // Kinds of shared computations, as counted by [World.Memo].
 const (
-	MemoEntry       = "entry"        // parsed and verified
-	MemoCheckpoint  = "checkpoint"   // signature verified
-	MemoCosignature = "cosignature"  // signature verified
-	MemoCertificate = "certificate"  // signatures of a quorum verified
-	MemoReexecution = "re-execution" // of an entry
-	MemoSeal        = "seal"         // computed and compared
-	MemoCertified   = "certified"    // certificate recorded in a state
-	MemoInvitation  = "invitation"   // parsed and verified
-	MemoSignature   = "signature"    // of a heartbeat, digest or roster, verified
+	memoEntry       = "entry"        // parsed and verified
+	memoCheckpoint  = "checkpoint"   // signature verified
+	memoCosignature = "cosignature"  // signature verified
+	memoCertificate = "certificate"  // signatures of a quorum verified
+	memoReexecution = "re-execution" // of an entry
+	memoSeal        = "seal"         // computed and compared
+	memoCertified   = "certified"    // certificate recorded in a state
+	memoInvitation  = "invitation"   // parsed and verified
+	memoSignature   = "signature"    // of a heartbeat, digest or roster, verified
 )
 
 const memoMax = 1 << 14 // entries in each generation of a cache
 
-// MemoCount says how often something was computed, and how often an earlier result was used instead.
-type MemoCount struct{ Real, Memoised int64 }
+// memoCount says how often something was computed, and how often an earlier result was used instead.
+type memoCount struct{ Real, Memoised int64 }
 
 // memo shares the results of computations that every node would do with the same bytes. A key is a hash of everything that the
 // result depends on. Only successful results are stored.
 type memo struct {
-	off bool
+	statements  cache[statementKey, *attest.Statement]
+	shared      cache[sharedKey, *attest.Statement] // like statements, for data that Share has returned
+	entries     cache[entryKey, *fsm.Entry]
+	invitations cache[statementKey, *p2p.Credential]
+	signatures  cache[signatureKey, bool]
+	messages    cache[string, []byte]                    // gossip messages of at least sharedBytesMin, by ID
+	directories cache[[sha256.Size]byte, *p2p.Directory] // by digest of the document
 
-	mu          sync.Mutex
-	counts      map[string]MemoCount
-	statements  generations[statementKey, *attest.Statement]
-	shared      generations[sharedKey, *attest.Statement] // like statements, for data that Share has returned
-	entries     generations[entryKey, *fsm.Entry]
-	invitations generations[statementKey, *p2p.Credential]
-	signatures  generations[signatureKey, struct{}]
-	messages    generations[string, []byte]          // gossip messages of at least sharedBytesMin, by ID
-	directories map[[sha256.Size]byte]*p2p.Directory // by digest of the document; there are few
-	ledgers     map[ledgerKey]*sharedLedger
+	mu      sync.Mutex // guards the fields below
+	counts  map[string]memoCount
+	ledgers map[ledgerKey]*sharedLedger
 }
 
 type signatureKey struct {
 	public    [32]byte
-	signature [64]byte
+	signature string
 	message   [sha256.Size]byte
 }
 
@@ -70,212 +71,164 @@ type entryKey struct {
 	verify bool
 }
 
-func newMemo(off bool) *memo {
-	return &memo{off: off, counts: map[string]MemoCount{}, directories: map[[sha256.Size]byte]*p2p.Directory{}, ledgers: map[ledgerKey]*sharedLedger{}}
+func newMemo() *memo {
+	return &memo{counts: map[string]memoCount{}, ledgers: map[ledgerKey]*sharedLedger{}}
+}
+
+// functions returns the memo for a node's configuration.
+func (m *memo) functions() node.Memo {
+	return node.Memo{OpenEntries: m.OpenEntries, OpenStatement: m.OpenStatement, Directory: m.Directory, Credential: m.Credential, Verify: m.Verify, Share: m.Share}
 }
 
 // sharesLedgers reports whether nodes share the copies of ledgers that they all have.
-func (w *World) sharesLedgers() bool { return !w.memo.off && !w.cfg.ownLedgers }
+func (w *World) sharesLedgers() bool { return !w.cfg.NoMemo && !w.cfg.ownLedgers }
 
-// Memo returns the counts by kind. With [Config.NoMemo], nothing is counted.
-func (w *World) Memo() map[string]MemoCount {
+// Memo returns the counts, sorted by kind. With [Config.NoMemo], nothing is counted.
+func (w *World) Memo() (list []report.Memo) {
 	w.memo.mu.Lock()
 	defer w.memo.mu.Unlock()
-	return maps.Clone(w.memo.counts)
+	for _, kind := range slices.Sorted(maps.Keys(w.memo.counts)) {
+		list = append(list, report.Memo{Kind: kind, Real: w.memo.counts[kind].Real, Memoised: w.memo.counts[kind].Memoised})
+	}
+	return list
 }
 
-// count is called with mu held.
-func (m *memo) count(kind string, worked, memoised int) {
+func (m *memo) count(kind string, computed, reused int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	c := m.counts[kind]
-	c.Real, c.Memoised = c.Real+int64(worked), c.Memoised+int64(memoised)
-	m.counts[kind] = c
+	m.counts[kind] = memoCount{c.Real + int64(computed), c.Memoised + int64(reused)}
 }
 
-// kindOf returns the kind under which a statement is counted, or "" for a rare one, which is not stored.
-func kindOf(s *attest.Statement) string {
-	kinds := [...]string{attest.KindCheckpoint: MemoCheckpoint, attest.KindCosignature: MemoCosignature, attest.KindCertificate: MemoCertificate}
-	if int(s.Kind) < len(kinds) {
-		return kinds[s.Kind]
-	}
-	return ""
-}
-
-// OpenStatement does the same as [attest.Open].
+// OpenStatement does the same as [attest.Open]. It stores only the frequent kinds of statements.
 func (m *memo) OpenStatement(data []byte, doc *federation.Document) (*attest.Statement, error) {
-	if m.off {
-		return attest.Open(data, doc)
-	}
+	kinds := map[attest.Kind]string{attest.KindCheckpoint: memoCheckpoint, attest.KindCosignature: memoCosignature, attest.KindCertificate: memoCertificate}
 	var address sharedKey
 	if len(data) >= sharedBytesMin {
 		address = sharedKey{doc.Digest(), &data[0], len(data)}
-		if s := recall(m, &m.shared, address); s != nil {
-			return s, nil
-		}
 	}
-	key := statementKey{doc.Digest(), sha256.Sum256(data)}
-	if s := recall(m, &m.statements, key); s != nil {
-		return s, nil
+	var key statementKey
+	s, known := m.shared.get(address) // saves the hash of a long certificate
+	if !known {
+		key = statementKey{doc.Digest(), sha256.Sum256(data)}
+		s, known = m.statements.get(key)
+	}
+	if known {
+		m.count(kinds[s.Kind], 0, 1)
+		return new(*s), nil
 	}
 	s, err := attest.Open(data, doc)
-	if err != nil {
-		return nil, err
+	if err != nil || kinds[s.Kind] == "" {
+		return s, err
 	}
-	if kind := kindOf(s); kind != "" {
-		stored := *s
-		m.mu.Lock()
-		m.count(kind, 1, 0)
-		m.statements.put(key, &stored)
-		if address.size > 0 {
-			m.shared.put(address, &stored)
-		}
-		m.mu.Unlock()
+	m.count(kinds[s.Kind], 1, 0)
+	m.statements.put(key, s)
+	if address.size > 0 {
+		m.shared.put(address, s)
 	}
-	return s, nil
-}
-
-// recall returns a copy of a stored statement, or nil.
-func recall[K comparable](m *memo, from *generations[K, *attest.Statement], key K) *attest.Statement {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	s, ok := from.get(key)
-	if !ok {
-		return nil
-	}
-	m.count(kindOf(s), 0, 1)
-	result := *s
-	return &result
+	return new(*s), nil
 }
 
 // OpenEntries does the same as [follow.ParseEntries].
 func (m *memo) OpenEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error) {
-	if m.off {
-		return follow.ParseEntries(entries, verify)
-	}
-	keys := make([]entryKey, len(entries))
-	for i, b := range entries {
-		keys[i] = entryKey{sha256.Sum256(b), verify}
-	}
-	m.mu.Lock()
-	for _, key := range keys {
-		e, ok := m.entries.get(key)
+	key := func(entry []byte) entryKey { return entryKey{sha256.Sum256(entry), verify} }
+	for _, entry := range entries {
+		e, ok := m.entries.get(key(entry))
 		if !ok {
 			break
 		}
 		parsed = append(parsed, e)
 	}
-	k := len(parsed)
-	m.count(MemoEntry, 0, k)
-	m.mu.Unlock()
-	if k == len(entries) {
-		return parsed, k, nil
+	known := len(parsed)
+	if known < len(entries) {
+		var rest []*fsm.Entry
+		rest, good, flaw = follow.ParseEntries(entries[known:], verify)
+		parsed = append(parsed, rest...)
 	}
-	rest, good, flaw := follow.ParseEntries(entries[k:], verify)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.count(MemoEntry, good, 0)
-	for i, e := range rest[:good] {
-		m.entries.put(keys[k+i], e)
+	for i := known; i < known+good; i++ {
+		m.entries.put(key(entries[i]), parsed[i])
 	}
-	return append(parsed, rest...), k + good, flaw
+	m.count(memoEntry, good, known)
+	return parsed, known + good, flaw
 }
 
 // Directory does the same as [p2p.NewDirectory].
-func (m *memo) Directory(doc *federation.Document) (*p2p.Directory, error) {
-	if m.off {
-		return p2p.NewDirectory(doc)
+func (m *memo) Directory(doc *federation.Document) *p2p.Directory {
+	d, ok := m.directories.get(doc.Digest())
+	if !ok {
+		d = p2p.NewDirectory(doc)
+		m.directories.put(doc.Digest(), d)
 	}
-	key := doc.Digest()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if d := m.directories[key]; d != nil {
-		return d, nil
-	}
-	d, err := p2p.NewDirectory(doc)
-	if err == nil {
-		m.directories[key] = d
-	}
-	return d, err
-}
-
-// remember returns a stored result, or computes it.
-func remember[K comparable, V any](m *memo, in *generations[K, V], kind string, key K, compute func() (V, error)) (V, error) {
-	m.mu.Lock()
-	v, ok := in.get(key)
-	if ok {
-		m.count(kind, 0, 1)
-	}
-	m.mu.Unlock()
-	if ok {
-		return v, nil
-	}
-	v, err := compute()
-	if err == nil {
-		m.mu.Lock()
-		m.count(kind, 1, 0)
-		in.put(key, v)
-		m.mu.Unlock()
-	}
-	return v, err
+	return d
 }
 
 // Credential does the same as [p2p.NewCredential].
 func (m *memo) Credential(text []byte, doc *federation.Document) (*p2p.Credential, error) {
-	if m.off || doc == nil {
+	if doc == nil {
 		return p2p.NewCredential(text, doc)
 	}
 	key := statementKey{doc.Digest(), sha256.Sum256(text)}
-	return remember(m, &m.invitations, MemoInvitation, key, func() (*p2p.Credential, error) { return p2p.NewCredential(text, doc) })
+	if c, ok := m.invitations.get(key); ok {
+		m.count(memoInvitation, 0, 1)
+		return c, nil
+	}
+	c, err := p2p.NewCredential(text, doc)
+	if err == nil {
+		m.count(memoInvitation, 1, 0)
+		m.invitations.put(key, c)
+	}
+	return c, err
 }
-
-var errSignature = errors.New("bad signature")
 
 // Verify does the same as ed25519.Verify.
 func (m *memo) Verify(public [32]byte, message, signature []byte) bool {
-	if m.off || len(signature) != ed25519.SignatureSize {
-		return ed25519.Verify(public[:], message, signature)
+	key := signatureKey{public, string(signature), sha256.Sum256(message)}
+	if _, ok := m.signatures.get(key); ok {
+		m.count(memoSignature, 0, 1)
+		return true
 	}
-	key := signatureKey{public, [64]byte(signature), sha256.Sum256(message)}
-	_, err := remember(m, &m.signatures, MemoSignature, key, func() (struct{}, error) {
-		if !ed25519.Verify(public[:], message, signature) {
-			return struct{}{}, errSignature
-		}
-		return struct{}{}, nil
-	})
-	return err == nil
+	valid := ed25519.Verify(public[:], message, signature)
+	if valid {
+		m.count(memoSignature, 1, 0)
+		m.signatures.put(key, true)
+	}
+	return valid
 }
 
 // sharedBytesMin is the size from which gossip messages are held once for all nodes.
 const sharedBytesMin = 1 << 10
 
 func (m *memo) Share(id string, data []byte) []byte {
-	if m.off || len(data) < sharedBytesMin {
+	if len(data) < sharedBytesMin {
 		return data
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	same, ok := m.messages.get(id)
-	if !ok {
-		same = data
-		m.messages.put(id, data)
+	if same, ok := m.messages.get(id); ok {
+		return same
 	}
-	return same
+	m.messages.put(id, data)
+	return data
 }
 
-// generations is a cache of the last memoMax entries or more, and at most twice as many.
-type generations[K comparable, V any] struct{ young, old map[K]V }
+// cache holds the last memoMax values or more, and at most twice as many. It is safe for concurrent use.
+type cache[K comparable, V any] struct {
+	mu         sync.Mutex
+	young, old map[K]V
+}
 
-func (g *generations[K, V]) get(key K) (v V, ok bool) {
-	if v, ok = g.young[key]; !ok {
-		if v, ok = g.old[key]; ok {
-			g.put(key, v)
-		}
+func (c *cache[K, V]) get(key K) (v V, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if v, ok = c.young[key]; !ok {
+		v, ok = c.old[key]
 	}
 	return v, ok
 }
 
-func (g *generations[K, V]) put(key K, v V) {
-	if g.young == nil || len(g.young) >= memoMax {
-		g.old, g.young = g.young, make(map[K]V)
+func (c *cache[K, V]) put(key K, v V) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.young == nil || len(c.young) >= memoMax {
+		c.old, c.young = c.young, make(map[K]V)
 	}
-	g.young[key] = v
+	c.young[key] = v
 }

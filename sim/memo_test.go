@@ -78,15 +78,15 @@ func TestForgedStatementsAreNotMemoised(t *testing.T) {
 		return (&attest.Message{Kind: kind, Document: doc.Version, Payload: payload}).Encode()
 	}
 	later := parsed(t, fed.Document.Next())
-	dice, m := seeded(t), newMemo(false)
-	for kind, message := range map[string][]byte{MemoCheckpoint: encode(attest.KindCheckpoint, note),
-		MemoCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]), MemoCertificate: encode(attest.KindCertificate, made)} {
+	dice, m := seeded(t), newMemo()
+	for kind, message := range map[string][]byte{memoCheckpoint: encode(attest.KindCheckpoint, note),
+		memoCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]), memoCertificate: encode(attest.KindCertificate, made)} {
 		for range 2 {
 			if _, err := m.OpenStatement(message, doc); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if got := m.counts[kind]; got != (MemoCount{1, 1}) {
+		if got := m.counts[kind]; got != (memoCount{1, 1}) {
 			t.Fatalf("%s: %+v", kind, got)
 		}
 		if _, err := m.OpenStatement(message, later); err == nil {
@@ -172,13 +172,13 @@ func newLine(t *testing.T, fed *testfed.Federation, who string, proofs int) *lin
 // TestForgedEntriesAreNotMemoised does the same with ledger entries.
 func TestForgedEntriesAreNotMemoised(t *testing.T) {
 	entries := newLine(t, testfed.New(1, 1, testfed.Open, testfed.Lenient), "alice", 8).entries
-	dice, m := seeded(t), newMemo(false)
+	dice, m := seeded(t), newMemo()
 	for range 2 {
 		if _, good, err := m.OpenEntries(entries, true); err != nil || good != len(entries) {
 			t.Fatal(good, err)
 		}
 	}
-	if got := m.counts[MemoEntry]; got != (MemoCount{int64(len(entries)), int64(len(entries))}) {
+	if got := m.counts[memoEntry]; got != (memoCount{int64(len(entries)), int64(len(entries))}) {
 		t.Fatalf("%+v", got)
 	}
 	refused := 0
@@ -285,7 +285,7 @@ func sameState(t *testing.T, one, other follow.CopyReplica) {
 func TestCopiesThatShareAreTheSame(t *testing.T) {
 	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
 	fed.Document = parsed(t, fed.Document)
-	l, dice, m := newLine(t, fed, "alice", 40), seeded(t), newMemo(false)
+	l, dice, m := newLine(t, fed, "alice", 40), seeded(t), newMemo()
 	copies, plain := openBoth(t, m, fed, "one", "two", "three", "late")
 	for to := 3; to <= len(l.entries); to += 1 + dice.IntN(6) {
 		for _, c := range append(copies[:3:3], plain) {
@@ -304,7 +304,7 @@ func TestCopiesThatShareAreTheSame(t *testing.T) {
 	}
 	sameState(t, copies[3], plain)
 	n := int64(len(l.entries))
-	if got := m.counts[MemoReexecution]; got.Memoised < n || got.Real < n || got.Real+got.Memoised != 4*n {
+	if got := m.counts[memoReexecution]; got.Memoised < n || got.Real < n || got.Real+got.Memoised != 4*n {
 		t.Errorf("of %d entries in 4 copies: %+v", n, got)
 	}
 	if err := m.close(); err != nil {
@@ -317,7 +317,7 @@ func TestCopiesThatShareAreTheSame(t *testing.T) {
 func TestMembersThatShareAreTheSame(t *testing.T) {
 	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
 	fed.Document = parsed(t, fed.Document)
-	l, dice, m := newLine(t, fed, "alice", 40), seeded(t), newMemo(false)
+	l, dice, m := newLine(t, fed, "alice", 40), seeded(t), newMemo()
 	cfg := fsm.Config{Region: "a", Own: fed.Document}
 	alone, err := node.OpenMemberState(store.NewMemory(), cfg)
 	if err != nil {
@@ -380,7 +380,7 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 			t.Fatalf("another proof: %v", err)
 		}
 	}
-	if got := m.counts[MemoCertified]; certified < 2 || got.Memoised == 0 || got.Real+got.Memoised != 3*int64(certified) {
+	if got := m.counts[memoCertified]; certified < 2 || got.Memoised == 0 || got.Real+got.Memoised != 3*int64(certified) {
 		t.Errorf("of %d certificates in 3 states: %+v", certified, got)
 	}
 	if err := m.close(); err != nil {
@@ -394,7 +394,7 @@ func TestForgedHistoriesAreNotMemoised(t *testing.T) {
 	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	l, fork := newLine(t, fed, "alice", 20), newLine(t, fed, "bob", 20)
-	dice, m := seeded(t), newMemo(false)
+	dice, m := seeded(t), newMemo()
 	copies, plain := openBoth(t, m, fed, "honest", "shown", "forked")
 	refused := 0
 	for to := 1; to <= len(l.entries); to++ {
@@ -492,7 +492,7 @@ func TestForgedInvitationsAndSignaturesAreNotMemoised(t *testing.T) {
 	text := inv.Canonical()
 	message := []byte("bizra-heartbeat: here")
 	signature := testfed.Sign(node, message)
-	dice, m := seeded(t), newMemo(false)
+	dice, m := seeded(t), newMemo()
 	refused := 0
 	for range 2 {
 		if c, err := m.Credential(text, doc); err != nil || !bytes.Equal(c.Canonical(), text) {
@@ -527,15 +527,13 @@ func TestForgedInvitationsAndSignaturesAreNotMemoised(t *testing.T) {
 	if refused < 1000 {
 		t.Errorf("%d of 2000 forgeries were any", refused)
 	}
-	if c := m.counts[MemoInvitation]; c.Real < 1 || c.Memoised < 1 {
+	if c := m.counts[memoInvitation]; c.Real < 1 || c.Memoised < 1 {
 		t.Errorf("invitations: %+v", c)
 	}
-	if c := m.counts[MemoSignature]; c.Real < 1 || c.Memoised < 1 {
+	if c := m.counts[memoSignature]; c.Real < 1 || c.Memoised < 1 {
 		t.Errorf("signatures: %+v", c)
 	}
-	if d, err := m.Directory(doc); err != nil {
-		t.Error(err)
-	} else if again, _ := m.Directory(parsed(t, doc)); again != d {
+	if m.Directory(doc) != m.Directory(parsed(t, doc)) {
 		t.Error("equal documents have different directories")
 	}
 }

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,12 +12,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
@@ -56,10 +55,10 @@ type Node struct {
 	rules    []fsm.Rules              // rules that its program knows at the next start; nil: those of this program
 	liar     atomic.Pointer[Liar]     // nil for an honest region
 	attacker atomic.Pointer[attacker] // nil for a node that has never attacked
-	gossip   gossipStreams
+	gossip   sync.Map                 // its open outgoing gossip streams, as keys
 	machine  machineState
-	faults   int            // active faults that affect this node
-	closing  sync.WaitGroup // crashed programs that have not ended yet
+	fault    atomic.Pointer[Fault] // the active fault that affects this node, or nil
+	closing  sync.WaitGroup        // crashed programs that have not ended yet
 }
 
 // Name returns the node's region and number, for example a-1.
@@ -79,7 +78,7 @@ func (n *Node) Start(ctx context.Context) error {
 	n.closing.Wait()
 	n.starts++
 	n.mount = &mount{disk: n.disk}
-	g := &nodeEnv{memo: n.world.memo, node: n, mount: n.mount}
+	g := &nodeEnv{node: n, mount: n.mount}
 	var raft region.Config
 	n.world.cfg.times(slices.Index(n.world.names, n.Region), &raft)
 	raft.OpenLog = func(dir string) (region.LogBacking, error) { // region syncs the folder
@@ -88,7 +87,12 @@ func (n *Node) Start(ctx context.Context) error {
 	raft.FreeSpace = func(string) (region.Space, error) {
 		return region.Space{Bytes: n.machine.free(), Files: math.MaxInt64}, nil
 	}
-	up, err := node.Start(ctx, node.Config{Home: n.dir, Version: "sim", Raft: raft, Env: g, Hooks: n.world.watch(n), Rules: n.rules, Log: n.world.cfg.Logger})
+	cfg := node.Config{Home: n.dir, Version: "sim", Raft: raft, Env: g, Hooks: n.world.Auditor.watch(n), Rules: n.rules, Log: n.world.cfg.Logger}
+	cfg.Hooks.Publish = func(t attest.Topic) { n.world.cfg.publishing(n, t) }
+	if !n.world.cfg.NoMemo {
+		cfg.Memo = n.world.memo.functions()
+	}
+	up, err := node.Start(ctx, cfg)
 	if err != nil {
 		return fmt.Errorf("sim: start %s: %w", n.Name(), err)
 	}
@@ -128,7 +132,6 @@ func (n *Node) Crash() error {
 
 // nodeEnv provides a simulated node's environment.
 type nodeEnv struct {
-	*memo
 	node  *Node
 	mount *mount
 }
@@ -154,11 +157,7 @@ func (g *nodeEnv) OpenHome(dir string) (*node.Home, error) {
 }
 
 func (g *nodeEnv) NewHost(cfg p2p.Config) (host.Host, error) {
-	key, err := hostKey(cfg.Key)
-	if err != nil {
-		return nil, err
-	}
-	h, err := g.node.world.net.NewHost(key)
+	h, err := g.node.world.net.NewHost(p2p.HostKey(cfg.Key))
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +175,7 @@ func (g *nodeEnv) OpenStore(dir string, _ pebblestore.Options) (store.Store, err
 
 func (g *nodeEnv) OpenCopy(dir string, _ pebblestore.Options, cfg fsm.Config) (follow.CopyReplica, error) {
 	if g.node.world.sharesLedgers() {
-		return g.openCopy(g.mount, dir, cfg)
+		return g.node.world.memo.openCopy(g.mount, dir, cfg)
 	}
 	st, err := g.mount.open(dir)
 	if err != nil {
@@ -187,7 +186,7 @@ func (g *nodeEnv) OpenCopy(dir string, _ pebblestore.Options, cfg fsm.Config) (f
 
 func (g *nodeEnv) OpenMemberState(dir string, _ pebblestore.Options, cfg fsm.Config) (node.MemberState, error) {
 	if g.node.world.sharesLedgers() {
-		return g.openMemberState(g.mount, dir, cfg)
+		return g.node.world.memo.openMemberState(g.mount, dir, cfg)
 	}
 	st, err := g.mount.open(dir)
 	if err != nil {
@@ -199,12 +198,6 @@ func (g *nodeEnv) OpenMemberState(dir string, _ pebblestore.Options, cfg fsm.Con
 func (g *nodeEnv) RemoveStore(dir string) error { return g.mount.remove(dir) }
 func (g *nodeEnv) Wall() time.Time              { return time.Now().Add(g.node.machine.clockOffset()) }
 func (g *nodeEnv) BookPath(*node.Home) string   { return "" }
-
-func hostKey(key *pci.PrivateKey) (crypto.PrivKey, error) {
-	seed := key.Seed()
-	private, _, err := crypto.GenerateEd25519Key(bytes.NewReader(seed[:]))
-	return private, err
-}
 
 // read calls fn with the state of a running node, if it has one.
 func (n *Node) read(fn func(*fsm.View) error) error {
@@ -223,8 +216,21 @@ func (n *Node) read(fn func(*fsm.View) error) error {
 	return err
 }
 
-// found marks the disk as that of a founding voter.
+// start starts those of the nodes that are down.
+func start(nodes []*Node) (err error) {
+	for _, n := range nodes {
+		if n.Running() == nil {
+			err = errors.Join(err, n.Start(context.Background()))
+		}
+	}
+	return err
+}
+
+// found marks a voter's disk as that of a founding voter.
 func (n *Node) found() error {
+	if !n.Votes {
+		return nil
+	}
 	return os.WriteFile(filepath.Join(n.dir, node.FileFounding), nil, 0o600)
 }
 

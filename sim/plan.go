@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -182,12 +183,6 @@ func Swarm(seed uint64) (Plan, error) {
 }
 
 // swarmKinds returns the faults that the swarm draws from, sorted. Collusion is missing because it must break a promise.
-func swarmKinds() (names []string) {
-	for name := range kinds() {
-		if name != "collude" {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
+func swarmKinds() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(kinds())), func(name string) bool { return name == "collude" })
 }

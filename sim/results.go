@@ -2,7 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -26,7 +25,7 @@ func (r *run) report() *report.Report {
 	rep := &report.Report{Schema: report.Schema, Engine: report.EngineReal, Scenario: r.plan.Name, Seed: cfg.Seed, Nodes: cfg.nodes(),
 		Regions: cfg.Regions, Voters: voters, Members: cfg.nodes() - voters, Routers: r.routers, VirtualSeconds: r.lasted.Seconds(),
 		Violations: len(r.broken), Broken: r.broken, Findings: r.findings, Faults: r.faults, Settings: settings(r.plan), Timeline: r.moments, Events: r.events,
-		Invariants: r.invariants(), Memo: r.memoised(), Machine: machine()}
+		Invariants: r.invariants(), Memo: r.memo, Machine: machine()}
 	if r.work == nil {
 		return rep // the run ended before the workload
 	}
@@ -47,15 +46,19 @@ func (r *run) report() *report.Report {
 }
 
 func (r *run) commitTiming() report.Timing {
-	return report.Timing{Name: "commit", What: "proof handed to a node → its receipt", Count: len(r.work.took), Took: report.QuantilesOf(r.work.took),
+	var took []time.Duration
+	for _, x := range r.work.acked {
+		took = append(took, x.took)
+	}
+	return report.Timing{Name: "commit", What: "proof handed to a node → its receipt", Count: len(took), Took: report.QuantilesOf(took),
 		Limit: report.QuantilesOf([]time.Duration{localCommit})}
 }
 
 func (r *run) attestedTiming() report.Timing {
 	var took []time.Duration
-	for i, x := range r.work.acked {
+	for _, x := range r.work.acked {
 		if at, ok := r.measure.attestedAt(x.region, x.index); ok {
-			took = append(took, at.Sub(r.work.submitted[i]))
+			took = append(took, at.Sub(x.submitted))
 		}
 	}
 	return report.Timing{Name: "attested", What: "proof handed to a node → a certificate covers it", Count: len(took), Took: report.QuantilesOf(took)}
@@ -87,13 +90,10 @@ type pairs struct {
 
 // pairs returns all pairs, without the nodes that published the certificates.
 func (m *measures) pairs(places *Placement) (p pairs) {
-	byNumber := make([]*Node, len(m.numbers))
-	for n, i := range m.numbers {
-		byNumber[i] = n
-	}
+	nodes := m.world.All() // by number
 	for region, of := range m.spread {
 		for _, a := range of {
-			for i, n := range byNumber {
+			for i, n := range nodes {
 				switch {
 				case a.known[i] && n.Region == region && i == a.by:
 				case a.known[i]:
@@ -137,10 +137,7 @@ func (p pairs) summary() (report.Spread, report.Timing) {
 func curve(took []time.Duration, missing int) (points []report.Point) {
 	slices.Sort(took)
 	all := float64(len(took) + missing)
-	for i := range curvePoints + 1 {
-		if len(took) == 0 {
-			break
-		}
+	for i := 0; i <= curvePoints && len(took) > 0; i++ {
 		k := i * (len(took) - 1) / curvePoints
 		points = append(points, report.Point{MS: report.Millis(took[k]), Part: float64(k+1) / all})
 	}
@@ -171,13 +168,6 @@ func (m *measures) regions(places *Placement) (list []report.Region, all report.
 	slices.Sort(ratios)
 	return list, report.Timing{Name: "certificate", What: fmt.Sprintf("seal proposed → certificate of %d of %d regions", federation.Quorum(len(m.world.names)), len(m.world.names)),
 		Count: len(took), Took: report.QuantilesOf(took), Limit: report.QuantilesOf(limits), Ratio: report.Rank(ratios, 0.5)}
-}
-
-func (r *run) memoised() (list []report.Memo) {
-	for _, kind := range slices.Sorted(maps.Keys(r.memo)) {
-		list = append(list, report.Memo{Kind: kind, Real: r.memo[kind].Real, Memoised: r.memo[kind].Memoised})
-	}
-	return list
 }
 
 func (r *run) invariants() (list []report.Invariant) {

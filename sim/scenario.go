@@ -26,16 +26,8 @@ const (
 //go:embed scenarios/*.yaml
 var scenarioFiles embed.FS
 
-// Scenario is a scenario file. It describes a run in two sizes.
+// Scenario is a scenario file. It describes a run in two sizes. Its seed may be changed before [Scenario.Plan].
 type Scenario struct {
-	Name  string
-	About string
-	Seed  uint64 // may be changed before [Scenario.Plan]
-	form  *scenarioForm
-}
-
-// scenarioForm is the format of the file.
-type scenarioForm struct {
 	Name     string      `yaml:"name"`
 	About    string      `yaml:"about"`
 	Seed     uint64      `yaml:"seed"`
@@ -46,8 +38,6 @@ type scenarioForm struct {
 	Market   bool        `yaml:"market"` // regions have markets, and owners trade
 	Faults   []faultForm `yaml:"faults"`
 	Expect   Expect      `yaml:"expect"`
-
-	lines map[int]int // line of each fault
 }
 
 type sizeForm struct {
@@ -67,6 +57,8 @@ type faultForm struct {
 	Times       int      `yaml:"times"`   // default: 1
 	InTurn      bool     `yaml:"in-turn"` // another node each time
 	Delay       duration `yaml:"delay"`
+
+	line int // in the file
 }
 
 // duration is written as in 1m30s.
@@ -83,10 +75,7 @@ func (d *duration) UnmarshalYAML(n *yaml.Node) error {
 
 // ScenarioNames returns the names of the built-in scenarios.
 func ScenarioNames() (names []string) {
-	files, err := scenarioFiles.ReadDir("scenarios")
-	if err != nil {
-		return nil // cannot happen: the directory is embedded
-	}
+	files, _ := scenarioFiles.ReadDir("scenarios") // it is embedded
 	for _, f := range files {
 		names = append(names, strings.TrimSuffix(f.Name(), ".yaml"))
 	}
@@ -119,11 +108,11 @@ func ReadScenario(r io.Reader, name string) (*Scenario, error) {
 	case len(b) > ScenarioBytesMax:
 		return nil, fmt.Errorf("scenario %s is longer than %d bytes", name, ScenarioBytesMax)
 	}
-	form, err := parseScenario(b)
+	s, err := parseScenario(b)
 	if err != nil {
 		return nil, fmt.Errorf("scenario %s: %w", name, err)
 	}
-	s := &Scenario{Name: cmp.Or(form.Name, name), About: form.About, Seed: form.Seed, form: form}
+	s.Name = cmp.Or(s.Name, name)
 	for _, large := range []bool{false, true} {
 		if _, err := s.Plan(large); err != nil {
 			return nil, err
@@ -132,60 +121,52 @@ func ReadScenario(r io.Reader, name string) (*Scenario, error) {
 	return s, nil
 }
 
-func parseScenario(b []byte) (*scenarioForm, error) {
-	form := &scenarioForm{lines: map[int]int{}}
+func parseScenario(b []byte) (*Scenario, error) {
+	var s Scenario
+	var positions struct{ Faults []yaml.Node }
 	dec := yaml.NewDecoder(bytes.NewReader(b))
 	dec.KnownFields(true)
-	if err := dec.Decode(form); err != nil {
+	if err := cmp.Or(dec.Decode(&s), yaml.Unmarshal(b, &positions)); err != nil {
 		return nil, plain(err)
 	}
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return nil, errors.New("the file must contain a single YAML document")
 	}
-	var root yaml.Node
-	if err := yaml.Unmarshal(b, &root); err != nil {
-		return nil, plain(err)
+	for i := range min(len(s.Faults), len(positions.Faults)) {
+		s.Faults[i].line = positions.Faults[i].Line
 	}
-	for i := 0; len(root.Content) > 0 && i+1 < len(root.Content[0].Content); i += 2 {
-		if root.Content[0].Content[i].Value == "faults" {
-			for k, f := range root.Content[0].Content[i+1].Content {
-				form.lines[k] = f.Line
-			}
-		}
-	}
-	return form, nil
+	return &s, nil
 }
 
 // plain removes Go type names from a decoder's error.
 func plain(err error) error {
 	text := strings.TrimPrefix(err.Error(), "yaml: ")
-	text = regexp.MustCompile(` in type sim\.\w+`).ReplaceAllString(text, "")
-	text = regexp.MustCompile(` into sim\.\w+`).ReplaceAllString(text, "")
+	text = regexp.MustCompile(` (in type|into) sim\.\w+`).ReplaceAllString(text, "")
 	return errors.New(strings.Join(strings.Fields(strings.TrimPrefix(text, "unmarshal errors:")), " "))
 }
 
 // Plan returns the plan of a run, in the large or the small size. A plan can be used once.
 func (s *Scenario) Plan(large bool) (Plan, error) {
-	f, size := s.form, s.form.Small
+	size := s.Small
 	if large {
-		size = f.Large
+		size = s.Large
 	}
-	p := Plan{Name: s.Name, Settle: time.Duration(f.Settle), Liveness: time.Duration(f.Liveness), Expect: f.Expect,
+	p := Plan{Name: s.Name, Settle: time.Duration(s.Settle), Liveness: time.Duration(s.Liveness), Expect: s.Expect,
 		Config: Config{Nodes: size.Nodes, Regions: size.Regions, Voters: size.Voters, Seed: s.Seed},
-		Work:   Workload{Certificates: size.Certificates, Rate: size.Rate, Duration: time.Duration(size.Duration), Markets: f.Market}}
+		Work:   Workload{Certificates: size.Certificates, Rate: size.Rate, Duration: time.Duration(size.Duration), Markets: s.Market}}
 	fail := func(format string, args ...any) (Plan, error) {
 		return Plan{}, fmt.Errorf("scenario %s: "+format, append([]any{s.Name}, args...)...)
 	}
 	if size.Nodes < 0 || size.Nodes > scenarioNodesMax {
 		return fail("nodes is %d, want at most %d", size.Nodes, scenarioNodesMax)
 	}
-	if b := f.Expect.Broken; b != "" && !slices.Contains(Invariants(), b) {
+	if b := s.Expect.Broken; b != "" && !slices.Contains(Invariants(), b) {
 		return fail("expect: broken: there is no invariant %q; the invariants are %s", b, strings.Join(Invariants(), ", "))
 	}
-	for i := range f.Faults {
-		planned, err := f.Faults[i].plan(s.Seed + uint64(i))
+	for i := range s.Faults {
+		planned, err := s.Faults[i].plan(s.Seed + uint64(i))
 		if err != nil {
-			return fail("line %d: fault %d: %w", f.lines[i], i+1, err)
+			return fail("line %d: fault %d: %w", s.Faults[i].line, i+1, err)
 		}
 		p.Faults = append(p.Faults, planned...)
 	}

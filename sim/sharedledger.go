@@ -2,13 +2,16 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
+	"weak"
 
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
@@ -19,6 +22,9 @@ import (
 
 // snapshotsMax is how many recent snapshots of a ledger are kept although no copy uses them.
 const snapshotsMax = 32
+
+// sweepEvery is the number of new snapshots after which a ledger forgets those that were garbage collected.
+const sweepEvery = 256
 
 // ledgerKey contains everything that a copy depends on, except its input.
 type ledgerKey struct {
@@ -37,12 +43,14 @@ type sharedLedger struct {
 	memo *memo
 	cfg  fsm.Config
 
-	mu        sync.Mutex // protects the fields below, and snapshot.uses
+	empty *snapshot
+
+	mu        sync.Mutex // protects the fields below
 	machine   *fsm.Machine
-	live      *store.Memory // the machine's store
-	at        *snapshot     // the machine's state; nil after an error
-	snapshots map[snapshotKey]*snapshot
-	recent    []*snapshot // oldest first
+	live      *store.Memory                          // the machine's store
+	at        *snapshot                              // the machine's state; nil after an error
+	snapshots map[snapshotKey]weak.Pointer[snapshot] // a snapshot lives while a copy, a disk or recent refers to it
+	recent    []*snapshot                            // oldest first
 }
 
 // snapshot is the state after a certain input.
@@ -52,7 +60,6 @@ type snapshot struct {
 	view     func(store.Store) (*fsm.View, error)
 	size     int64
 	document *federation.Document // in force
-	uses     int                  // by copies, on disks, and by sharedLedger.recent
 }
 
 func (m *memo) sharedLedger(cfg fsm.Config, member bool) (*sharedLedger, error) {
@@ -62,13 +69,11 @@ func (m *memo) sharedLedger(cfg fsm.Config, member bool) (*sharedLedger, error) 
 	if l := m.ledgers[key]; l != nil {
 		return l, nil
 	}
-	l := &sharedLedger{memo: m, cfg: cfg, snapshots: map[snapshotKey]*snapshot{}}
-	empty := &snapshot{st: store.NewMemory(), uses: 1} // never removed
-	l.snapshots[empty.key] = empty
-	if err := l.moveTo(empty); err != nil {
+	l := &sharedLedger{memo: m, cfg: cfg, empty: &snapshot{st: store.NewMemory()}, snapshots: map[snapshotKey]weak.Pointer[snapshot]{}}
+	if err := l.moveTo(l.empty); err != nil {
 		return nil, err
 	}
-	empty.view = l.machine.Viewer()
+	l.empty.view = l.machine.Viewer()
 	m.ledgers[key] = l
 	return l, nil
 }
@@ -95,29 +100,6 @@ func (l *sharedLedger) moveTo(at *snapshot) error {
 	return nil
 }
 
-// use adds a user to a snapshot and returns it. Nil means the empty snapshot.
-func (l *sharedLedger) use(at *snapshot) *snapshot {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if at == nil {
-		at = l.snapshots[snapshotKey{}]
-	}
-	at.uses++
-	return at
-}
-
-func (l *sharedLedger) release(at *snapshot) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.releaseLocked(at)
-}
-
-func (l *sharedLedger) releaseLocked(at *snapshot) {
-	if at.uses--; at.uses == 0 {
-		delete(l.snapshots, at.key)
-	}
-}
-
 // errUnchanged is returned by functions passed to advance if they have not changed the state.
 var errUnchanged = errors.New("the state has not changed")
 
@@ -125,49 +107,36 @@ var errUnchanged = errors.New("the state has not changed")
 func (l *sharedLedger) advance(from *snapshot, key snapshotKey, kind string, execute func(*fsm.Machine) error) (*snapshot, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	to, known := l.snapshots[key]
-	if !known {
-		if err := l.moveTo(from); err != nil {
-			return from, err
-		}
-		if err := execute(l.machine); errors.Is(err, errUnchanged) {
-			return from, nil
-		} else if err != nil {
-			l.at = nil // the machine may have changed
-			return from, err
-		}
-		st, err := l.live.Clone()
-		if err != nil {
-			return from, err
-		}
-		to = &snapshot{key: key, st: st, view: l.machine.Viewer(), size: l.machine.Size(), document: l.machine.InForce(), uses: 1}
-		l.snapshots[key], l.at, l.recent = to, to, append(l.recent, to)
-		if len(l.recent) > snapshotsMax {
-			l.releaseLocked(l.recent[0])
-			l.recent = slices.Delete(l.recent, 0, 1)
-		}
-	}
-	l.memo.mu.Lock()
-	if known {
+	if to := l.snapshots[key].Value(); to != nil {
 		l.memo.count(kind, 0, 1)
-	} else {
-		l.memo.count(kind, 1, 0)
+		return to, nil
 	}
-	l.memo.mu.Unlock()
-	to.uses++
-	l.releaseLocked(from)
-	return to, nil
+	if err := l.moveTo(from); err != nil {
+		return from, err
+	}
+	if err := execute(l.machine); errors.Is(err, errUnchanged) {
+		return from, nil
+	} else if err != nil {
+		l.at = nil // the machine may have changed
+		return from, err
+	}
+	st, err := l.live.Clone()
+	if err != nil {
+		return from, err
+	}
+	l.at = &snapshot{key: key, st: st, view: l.machine.Viewer(), size: l.machine.Size(), document: l.machine.InForce()}
+	l.recent = append(slices.Delete(l.recent, 0, max(0, len(l.recent)+1-snapshotsMax)), l.at)
+	if l.snapshots[key] = weak.Make(l.at); len(l.snapshots)%sweepEvery == 0 {
+		maps.DeleteFunc(l.snapshots, func(_ snapshotKey, s weak.Pointer[snapshot]) bool { return s.Value() == nil })
+	}
+	l.memo.count(kind, 1, 0)
+	return l.at, nil
 }
 
-func (l *sharedLedger) close() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.machine.Close()
-}
-
+// close must be called after all nodes have stopped.
 func (m *memo) close() (err error) {
 	for _, l := range m.ledgers {
-		err = errors.Join(err, l.close())
+		err = errors.Join(err, l.machine.Close())
 	}
 	return err
 }
@@ -204,7 +173,7 @@ func openShared(on *mount, dir string, l *sharedLedger) (*sharedCopy, error) {
 	if ok && durable.ledger != l {
 		return nil, fmt.Errorf("%w: it was executed under another document", follow.ErrCopyUnusable)
 	}
-	return &sharedCopy{ledger: l, mount: on, dir: dir, at: l.use(durable.at)}, nil
+	return &sharedCopy{ledger: l, mount: on, dir: dir, at: cmp.Or(durable.at, l.empty)}, nil
 }
 
 // copyPosition is the durable position of a copy.
@@ -230,10 +199,7 @@ func (c *sharedCopy) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err err
 	if err := c.mount.check(); err != nil {
 		return err
 	}
-	if len(entries) == 0 {
-		return nil
-	}
-	if c.offered != nil { // for any of the entries
+	if c.offered != nil && len(entries) > 0 { // for any of the entries
 		return c.apply(parsed, entries)
 	}
 	// There is a snapshot after each entry, because other copies receive the same entries in other batches.
@@ -253,7 +219,7 @@ func (c *sharedCopy) apply(parsed []*fsm.Entry, entries [][]byte) (err error) {
 	for _, e := range entries {
 		key = extend(key, "entry", e)
 	}
-	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, MemoReexecution, func(m *fsm.Machine) error {
+	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoReexecution, func(m *fsm.Machine) error {
 		if c.offered != nil {
 			if err := m.OfferDocument(c.offered); err != nil {
 				return err
@@ -274,7 +240,7 @@ func (c *sharedCopy) ApplySeal(seal *fsm.Seal) (err error) {
 		return err
 	}
 	key := extend(c.at.key.fed, "seal", binary.BigEndian.AppendUint64(nil, uint64(seal.Number)), seal.Body()) //nolint:gosec // never negative
-	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, MemoSeal, func(m *fsm.Machine) error { return m.ApplySeal(seal) })
+	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoSeal, func(m *fsm.Machine) error { return m.ApplySeal(seal) })
 	return err
 }
 
@@ -313,14 +279,9 @@ func (c *sharedCopy) Close() error {
 	d := c.mount.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if c.mount.dead.Load() {
-		c.ledger.release(c.at)
-		return nil
+	if !c.mount.dead.Load() {
+		d.copies[c.dir] = copyPosition{c.ledger, c.at}
 	}
-	if old, ok := d.copies[c.dir]; ok {
-		old.ledger.release(old.at)
-	}
-	d.copies[c.dir] = copyPosition{c.ledger, c.at}
 	return nil
 }
 
@@ -358,7 +319,7 @@ func (s *sharedState) Certify(signed []byte) (err error) {
 		return err
 	}
 	key := extend(s.at.key.certified, "certificate", signed)
-	s.at, err = s.ledger.advance(s.at, snapshotKey{s.at.key.fed, key}, MemoCertified, func(m *fsm.Machine) error {
+	s.at, err = s.ledger.advance(s.at, snapshotKey{s.at.key.fed, key}, memoCertified, func(m *fsm.Machine) error {
 		done, err := m.ApplyCertificate(signed)
 		if err == nil && (!done.Accepted() || done.Repeated) {
 			return errUnchanged

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -25,11 +25,8 @@ type Progress struct {
 	Phase            string
 	Virtual, Planned time.Duration // virtual time so far, and the expected total
 	Nodes, NodesUp   int
-	Submitted        int
 	Committed        int
 	Attested         int
-	Certificates     int
-	Goroutines       int
 }
 
 // Phases of a run.
@@ -87,7 +84,8 @@ type run struct {
 	world    *World
 	started  time.Time     // virtual
 	lasted   time.Duration // until every node had caught up
-	progress atomic.Pointer[Progress]
+	mu       sync.Mutex    // guards progress, which is read outside the bubble
+	progress Progress
 	moments  []report.Moment
 	events   []report.Event
 	faults   []report.Fault // in the order of the plan
@@ -96,7 +94,7 @@ type run struct {
 	seen     int      // violations taken from the auditor so far
 	findings []string // that the plan expects
 	routers  int
-	memo     map[string]MemoCount
+	memo     []report.Memo
 }
 
 func newRun(plan Plan, places *Placement, ended func() error) *run {
@@ -104,7 +102,7 @@ func newRun(plan Plan, places *Placement, ended func() error) *run {
 	for _, f := range plan.Faults {
 		r.faults = append(r.faults, report.Fault{Name: f.Fault.Name()})
 	}
-	r.progress.Store(&Progress{Phase: PhaseFound, Nodes: plan.Config.nodes()})
+	r.progress = Progress{Phase: PhaseFound, Nodes: plan.Config.nodes()}
 	return r
 }
 
@@ -123,11 +121,7 @@ func (r *run) inBubble() (err error) {
 		return pollInterval
 	})
 	cfg := r.plan.Config
-	tap := cfg.Tap
-	cfg.Tap = func(from, to peer.ID, proto protocol.ID, data []byte) {
-		r.measure.traffic.tap(proto, data)
-		tap(from, to, proto, data)
-	}
+	cfg.Tap = func(_, _ peer.ID, proto protocol.ID, data []byte) { r.measure.traffic.tap(proto, data) }
 	if r.plan.Work.Markets {
 		cfg.Change = Markets
 	}
@@ -154,14 +148,9 @@ func (r *run) inBubble() (err error) {
 }
 
 func (r *run) update(change func(*Progress)) {
-	for {
-		old := r.progress.Load()
-		p := *old
-		change(&p)
-		if r.progress.CompareAndSwap(old, &p) {
-			return
-		}
-	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	change(&r.progress)
 }
 
 func (r *run) runPhases(ctx context.Context) error {
@@ -320,12 +309,10 @@ func (r *run) event(what string) {
 
 // sample adds a point to the report's timeline.
 func (r *run) sample() {
-	up, proofs, certificates := r.world.running(), r.work.counts(), r.measure.certificates()
+	up, proofs := r.world.running(), r.work.counts()
 	r.moments = append(r.moments, report.Moment{At: r.elapsed().Seconds(), NodesUp: up, Submitted: proofs.Submitted, Committed: proofs.Committed,
 		Attested: proofs.Attested, Messages: r.measure.traffic.messages()})
-	r.update(func(p *Progress) {
-		p.NodesUp, p.Submitted, p.Committed, p.Attested, p.Certificates = up, proofs.Submitted, proofs.Committed, proofs.Attested, certificates
-	})
+	r.update(func(p *Progress) { p.NodesUp, p.Committed, p.Attested = up, proofs.Committed, proofs.Attested })
 }
 
 // running returns the number of running nodes.

@@ -1,16 +1,13 @@
 package sim
 
 import (
-	"bufio"
-	"os"
 	"runtime"
-	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -37,19 +34,21 @@ func watchRun(r *run, progress func(Progress)) (stop func() used) {
 	began, cpu := time.Now(), processTime()
 	var u used
 	var task periodic.Task
-	task.Start(0, func() time.Duration {
-		p := *r.progress.Load()
-		p.Goroutines = runtime.NumGoroutine()
-		u.goroutines = max(u.goroutines, p.Goroutines)
+	sample := func() (p Progress) {
+		r.update(func(now *Progress) { p = *now })
+		u.goroutines = max(u.goroutines, runtime.NumGoroutine())
 		u.update(p.Phase, time.Since(began), processTime()-cpu)
-		if progress != nil {
+		return p
+	}
+	task.Start(0, func() time.Duration {
+		if p := sample(); progress != nil {
 			progress(p)
 		}
 		return progressInterval
 	})
 	return func() used {
 		task.Stop()
-		u.update(r.progress.Load().Phase, time.Since(began), processTime()-cpu)
+		sample()
 		return u
 	}
 }
@@ -71,8 +70,8 @@ func processTime() time.Duration {
 // peakMemory returns the peak memory of this process in bytes. On Linux it reads /proc, because getrusage includes the
 // program that started this one.
 func peakMemory() int64 {
-	if kib, ok := procField("/proc/self/status", "VmHWM"); ok {
-		return kib << 10
+	if peak := proc.Bytes("self/status", "VmHWM"); peak > 0 {
+		return peak
 	}
 	var u unix.Rusage
 	if unix.Getrusage(unix.RUSAGE_SELF, &u) != nil {
@@ -84,37 +83,8 @@ func peakMemory() int64 {
 	return u.Maxrss << 10
 }
 
-// procField reads a number from a file with lines of the form "name: value".
-func procField(file, name string) (int64, bool) {
-	text, ok := procText(file, name)
-	if !ok {
-		return 0, false
-	}
-	n, err := strconv.ParseInt(strings.TrimSuffix(text, " kB"), 10, 64)
-	return n, err == nil
-}
-
-func procText(file, name string) (string, bool) {
-	f, err := os.Open(file) //nolint:gosec // of the system's own tables
-	if err != nil {
-		return "", false
-	}
-	defer func() { _ = f.Close() }()
-	for s := bufio.NewScanner(f); s.Scan(); {
-		key, value, _ := strings.Cut(s.Text(), ":")
-		if strings.TrimSpace(key) == name {
-			return strings.TrimSpace(value), true
-		}
-	}
-	return "", false
-}
-
 // machine describes this machine.
 func machine() report.Machine {
-	m := report.Machine{CPUs: runtime.GOMAXPROCS(0), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
-	m.Model, _ = procText("/proc/cpuinfo", "model name")
-	if kib, ok := procField("/proc/meminfo", "MemTotal"); ok {
-		m.Memory = kib << 10
-	}
-	return m
+	return report.Machine{CPUs: runtime.GOMAXPROCS(0), Model: proc.Field("cpuinfo", "model name"), Memory: proc.Bytes("meminfo", "MemTotal"),
+		Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
 }

@@ -26,15 +26,18 @@ type work struct {
 	mu     sync.Mutex
 	proofs report.Proofs
 	open   int // pending submissions
-	// Acknowledged proofs:
-	acked     []acknowledged
-	submitted []time.Time
-	took      []time.Duration    // until the receipt
-	indices   map[string][]int64 // by region
+	acked  []timedProof
+}
+
+// timedProof is an acknowledged proof of the workload.
+type timedProof struct {
+	acknowledged
+	submitted time.Time
+	took      time.Duration // until the receipt
 }
 
 func newWork(w *World, p Plan) *work {
-	k := &work{world: w, plan: p, draw: rand.New(rand.NewPCG(p.Config.Seed, 1)), indices: map[string][]int64{}} //nolint:gosec // not a secret
+	k := &work{world: w, plan: p, draw: rand.New(rand.NewPCG(p.Config.Seed, 1))} //nolint:gosec // not a secret
 	if w.markets() {
 		k.trade = newTrade(w, k.draw)
 	}
@@ -88,8 +91,7 @@ func (k *work) answered(n *Node, submitted time.Time, outcomes []submit.Outcome,
 	default:
 		k.proofs.Committed++
 		x := acknowledged{n.Region, outcomes[0].Receipt.Index, outcomes[0].Receipt.Digest}
-		k.took, k.submitted, k.acked = append(k.took, time.Since(submitted)), append(k.submitted, submitted), append(k.acked, x)
-		k.indices[x.region] = append(k.indices[x.region], x.index)
+		k.acked = append(k.acked, timedProof{x, submitted, time.Since(submitted)})
 		k.world.Auditor.acknowledged(x)
 	}
 }
@@ -105,17 +107,15 @@ func (k *work) counts() report.Proofs {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	p := k.proofs
-	for region, indices := range k.indices {
-		if k.world.lies(region) { // its earlier receipts are worthless, too
-			p.Committed -= len(indices)
-			p.Failed += len(indices)
-			continue
+	certified := map[string]int64{}
+	for _, x := range k.acked {
+		if _, known := certified[x.region]; !known {
+			certified[x.region] = k.world.Auditor.Certified(x.region)
 		}
-		certified := k.world.Auditor.Certified(region)
-		for _, index := range indices {
-			if index < certified {
-				p.Attested++
-			}
+		if k.world.lies(x.region) { // its earlier receipts are worthless, too
+			p.Committed, p.Failed = p.Committed-1, p.Failed+1
+		} else if x.index < certified[x.region] {
+			p.Attested++
 		}
 	}
 	return p

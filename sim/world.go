@@ -13,12 +13,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/testfed"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/memnet"
 )
@@ -55,7 +54,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	w = &World{cfg: cfg, memo: newMemo(cfg.NoMemo), metrics: prometheus.NewRegistry(), regions: make(map[string][]*Node),
+	w = &World{cfg: cfg, memo: newMemo(), metrics: prometheus.NewRegistry(), regions: make(map[string][]*Node),
 		agents: make(map[string]*testfed.Signer), operators: make(map[string]*testfed.Signer),
 		partitions: make(map[string]func(from, to *Node) bool), impairments: make(map[string]impairmentRule)}
 	w.Fed = testfed.NewDrawn(cfg.keyLabel(""), cfg.Regions, cfg.Voters, testfed.Open, testfed.Lenient, setAddresses, cfg.Change)
@@ -64,9 +63,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 	}
 	w.documents = map[int64]*federation.Document{w.Fed.Document.Version: w.Fed.Document}
 	w.Auditor = newAuditor(w)
-	if w.net, err = memnet.New(memnet.Config{Latency: w.latency, Tap: cfg.Tap}); err != nil {
-		return nil, err
-	}
+	w.net = memnet.New(memnet.Config{Latency: w.latency, Tap: cfg.Tap})
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, w.Close())
@@ -131,26 +128,10 @@ func (w *World) add(region string, index int, votes bool, key *pci.PrivateKey) e
 	if err := os.MkdirAll(n.dir, 0o700); err != nil {
 		return err
 	}
-	private, err := hostKey(key)
-	if err != nil {
-		return err
-	}
-	if n.ID, err = peer.IDFromPrivateKey(private); err != nil {
-		return err
-	}
+	n.ID = p2p.PeerID(key.Public())
 	w.byID.Store(n.ID, n)
 	w.regions[region] = append(w.regions[region], n)
-	if !votes {
-		return nil
-	}
 	return n.found()
-}
-
-// watch returns the callbacks that a node reports to.
-func (w *World) watch(n *Node) node.Hooks {
-	watch := w.Auditor.watch(n)
-	watch.Publish = func(t attest.Topic) { w.cfg.publishing(n, t) }
-	return watch
 }
 
 // Close stops every node and waits for it.

@@ -2,9 +2,11 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strconv"
@@ -56,42 +58,21 @@ func (s *settings) arguments() []string {
 
 // repeat runs the plan several times with consecutive seeds, and shows how much the figures vary. The HTML file describes the first run,
 // the CSV file all of them.
-func (s *settings) repeat(cmd *cobra.Command) error {
+func (s *settings) repeat(cmd *cobra.Command) (err error) {
 	var reports []*report.Report
 	one := *s
-	for i := range s.runs {
+	for i := 0; i < s.runs && err == nil; i++ {
 		one.seed = s.seed + uint64(i)
-		rep, err := one.child(cmd)
-		if rep != nil {
+		var rep *report.Report
+		if rep, err = one.child(cmd); rep != nil {
 			reports = append(reports, rep)
-		}
-		if err != nil {
-			return errors.Join(err, s.showRuns(cmd, reports))
-		}
-		if !s.json {
-			fmt.Fprintf(cmd.ErrOrStderr(), "run %d of %d, seed %d: %.1f s, %d promises broken\n", i+1, s.runs, one.seed, rep.WallSeconds, rep.Violations)
+			s.notef(cmd, "run %d of %d, seed %d: %.1f s, %d promises broken", i+1, s.runs, one.seed, rep.WallSeconds, rep.Violations)
 		}
 	}
-	if err := s.showRuns(cmd, reports); err != nil {
-		return err
-	}
-	if !report.NewRuns(reports).OK() {
-		return errNotHeld
-	}
-	return nil
-}
-
-func (s *settings) showRuns(cmd *cobra.Command, reports []*report.Report) error {
 	if len(reports) == 0 {
-		return nil
+		return err
 	}
 	runs := report.NewRuns(reports)
-	if s.json {
-		if err := printJSON(cmd.OutOrStdout(), runs); err != nil {
-			return err
-		}
-	} else if err := errors.Join(reports[0].Table(cmd.OutOrStdout()), runs.Table(cmd.OutOrStdout())); err != nil {
-		return err
-	}
-	return s.files(cmd, reports[0], reports)
+	tables := func(w io.Writer) error { return errors.Join(reports[0].Table(w), runs.Table(w)) }
+	return cmp.Or(errors.Join(err, s.print(cmd, runs, tables), s.files(cmd, reports[0], reports...)), held(reports...))
 }

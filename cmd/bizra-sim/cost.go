@@ -1,8 +1,7 @@
 package main
 
 import (
-	"errors"
-	"fmt"
+	"cmp"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -51,9 +50,7 @@ func (s *settings) grow(cmd *cobra.Command, sizes []int) (reports []*report.Repo
 			return nil, err
 		}
 		reports = append(reports, rep)
-		if !s.json {
-			fmt.Fprintf(cmd.ErrOrStderr(), "%d nodes: %.1f s, %d promises broken\n", s.nodes, rep.WallSeconds, rep.Violations)
-		}
+		s.notef(cmd, "%d nodes: %.1f s, %d promises broken", s.nodes, rep.WallSeconds, rep.Violations)
 	}
 	return reports, nil
 }
@@ -70,16 +67,5 @@ func (s *settings) cost(cmd *cobra.Command, sizes []int) error {
 	cost := report.NewCost(reports)
 	largest := *reports[len(reports)-1]
 	largest.Cost = cost
-	if s.json {
-		err = printJSON(cmd.OutOrStdout(), cost)
-	} else {
-		err = cost.Table(cmd.OutOrStdout())
-	}
-	if err := errors.Join(err, s.files(cmd, &largest, reports)); err != nil {
-		return err
-	}
-	if !report.NewRuns(reports).OK() {
-		return errNotHeld
-	}
-	return nil
+	return cmp.Or(s.print(cmd, cost, cost.Table), s.files(cmd, &largest, reports...), held(reports...))
 }

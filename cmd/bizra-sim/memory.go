@@ -10,20 +10,18 @@ import (
 // Settings of the garbage collector, unless GOGC or GOMEMLIMIT is set. Rare collections save time. The memory limit is what a run
 // of this size needs to collect rarely.
 const (
-	collectAtPercent       = 400
-	memoryLeastBytes       = 4 << 30
-	memoryPerNodeBytes     = 352 << 10
-	memoryPerLearningBytes = 10 << 10 // for each node and certificate
-	envGOGC                = "GOGC"
-	envMemoryLimit         = "GOMEMLIMIT"
+	collectAtPercent   = 400
+	memoryLeastBytes   = 4 << 30
+	memoryPerNodeBytes = 352 << 10
+	memoryPerCopyBytes = 10 << 10 // for each node and certificate
 )
 
 // tune configures the garbage collector for a run.
 func tune(p sim.Plan) {
-	if os.Getenv(envGOGC) == "" {
+	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(collectAtPercent)
 	}
-	if os.Getenv(envMemoryLimit) == "" {
-		debug.SetMemoryLimit(max(memoryLeastBytes, int64(p.Config.Nodes)*int64(memoryPerNodeBytes+memoryPerLearningBytes*p.Work.Certificates)))
+	if os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(max(memoryLeastBytes, int64(p.Config.Nodes)*int64(memoryPerNodeBytes+memoryPerCopyBytes*p.Work.Certificates)))
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/schollz/progressbar/v3"
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/bizra/bizra/sim"
 	"github.com/bizra/bizra/sim/report"
@@ -28,9 +29,9 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 		os.Exit(exitFailure)
 	})
 	defer dog.Stop()
-	profiles, err := newProfiles(s.profile)
-	if err != nil {
-		return nil, err
+	profiles := &profiles{prefix: s.profile}
+	if profiles.saw(sim.PhaseFound); profiles.err != nil {
+		return nil, profiles.err
 	}
 	rep, err := sim.Simulate(cmd.Context(), plan, func(p sim.Progress) {
 		dog.Saw(p)
@@ -38,7 +39,7 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 		profiles.saw(p.Phase)
 	})
 	bar.clear()
-	return rep, errors.Join(err, profiles.close())
+	return rep, errors.Join(err, profiles.end())
 }
 
 // lineInterval is the time between two progress lines if the output is not a terminal.
@@ -55,11 +56,7 @@ type bar struct {
 func newBar(w io.Writer) *bar {
 	b := &bar{out: w, began: time.Now(), lastLine: time.Now()}
 	f, ok := w.(*os.File)
-	if !ok {
-		return b
-	}
-	info, err := f.Stat()
-	if err != nil || info.Mode()&os.ModeCharDevice == 0 || os.Getenv("TERM") == "dumb" {
+	if !ok || !term.IsTerminal(int(f.Fd())) || os.Getenv("TERM") == "dumb" {
 		return b
 	}
 	b.bar = progressbar.NewOptions(1, progressbar.OptionSetWriter(f), progressbar.OptionSetPredictTime(false), progressbar.OptionClearOnFinish(),

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"runtime"
 	"runtime/pprof"
@@ -20,61 +21,32 @@ type profiles struct {
 	err    error
 }
 
-func newProfiles(prefix string) (*profiles, error) {
-	p := &profiles{prefix: prefix}
-	if prefix == "" {
-		return p, nil
-	}
-	err := p.begin(sim.PhaseFound)
-	return p, err
-}
-
-// begin starts the CPU profile of a phase.
-func (p *profiles) begin(phase string) (err error) {
-	p.phase = phase
-	name := p.prefix + "-cpu-" + strings.ReplaceAll(phase, " ", "-") + ".pprof"
-	if p.cpu, err = os.Create(name); err != nil { //nolint:gosec // the user names the file
-		return fmt.Errorf("write profiles: %w", err)
-	}
-	if err := pprof.StartCPUProfile(p.cpu); err != nil {
-		err = errors.Join(fmt.Errorf("write profiles: %w", err), p.cpu.Close())
-		p.cpu = nil
-		return err
-	}
-	return nil
-}
-
-// end finishes the CPU profile of the phase.
+// end finishes the CPU profile of the phase. It returns all errors so far.
 func (p *profiles) end() error {
-	if p.cpu == nil {
-		return nil
+	if p.cpu != nil {
+		pprof.StopCPUProfile()
+		p.err, p.cpu = errors.Join(p.err, p.cpu.Close()), nil
 	}
-	pprof.StopCPUProfile()
-	err := p.cpu.Close()
-	p.cpu = nil
-	return err
+	return p.err
 }
 
 // saw must be called with the current phase.
 func (p *profiles) saw(phase string) {
-	if p.prefix == "" || phase == p.phase {
+	if p.prefix == "" || phase == p.phase || p.end() != nil {
 		return
 	}
-	p.err = errors.Join(p.err, p.end())
 	if !p.taken && (phase == sim.PhaseLive || phase == sim.PhaseAudit || phase == sim.PhaseClose) {
 		p.taken = true
 		runtime.GC()
-		p.err = errors.Join(p.err, p.moment("heap"), p.moment("goroutine"))
+		for _, name := range []string{"heap", "goroutine"} {
+			p.err = errors.Join(p.err, writeFile(p.prefix+"-"+name+".pprof", func(w io.Writer) error { return pprof.Lookup(name).WriteTo(w, 0) }))
+		}
 	}
-	p.err = errors.Join(p.err, p.begin(phase))
-}
-
-func (p *profiles) moment(name string) error {
-	f, err := os.Create(p.prefix + "-" + name + ".pprof") //nolint:gosec // the user names the file
-	if err != nil {
-		return fmt.Errorf("write profiles: %w", err)
+	var err error
+	if p.cpu, err = os.Create(p.prefix + "-cpu-" + strings.ReplaceAll(phase, " ", "-") + ".pprof"); err == nil {
+		err = pprof.StartCPUProfile(p.cpu)
 	}
-	return errors.Join(pprof.Lookup(name).WriteTo(f, 0), f.Close())
+	if p.phase = phase; err != nil {
+		p.err = errors.Join(p.err, fmt.Errorf("write profiles: %w", err))
+	}
 }
-
-func (p *profiles) close() error { return errors.Join(p.err, p.end()) }

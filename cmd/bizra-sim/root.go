@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -98,29 +99,37 @@ func (s *settings) simulate(cmd *cobra.Command) error {
 	if rep == nil {
 		return err
 	}
-	if shown := s.show(cmd, rep); shown != nil {
-		return errors.Join(err, shown)
-	}
-	if err == nil && !rep.OK() {
-		return errNotHeld
-	}
-	return err
+	return cmp.Or(errors.Join(err, s.print(cmd, rep, rep.Table), s.files(cmd, rep, rep)), held(rep))
 }
 
-// show writes the report in all requested formats.
-func (s *settings) show(cmd *cobra.Command, rep *report.Report) error {
-	if s.json {
-		if err := printJSON(cmd.OutOrStdout(), rep); err != nil {
-			return err
-		}
-	} else if err := rep.Table(cmd.OutOrStdout()); err != nil {
-		return err
+// held returns errNotHeld unless every run was completed without a violation.
+func held(reports ...*report.Report) error {
+	if !report.NewRuns(reports).OK() {
+		return errNotHeld
 	}
-	return s.files(cmd, rep, []*report.Report{rep})
+	return nil
+}
+
+// print writes a result as JSON or with its table function.
+func (s *settings) print(cmd *cobra.Command, result any, table func(io.Writer) error) error {
+	if !s.json {
+		return table(cmd.OutOrStdout())
+	}
+	enc := json.NewEncoder(cmd.OutOrStdout())
+	enc.SetEscapeHTML(false)
+	enc.SetIndent("", "  ")
+	return enc.Encode(result)
+}
+
+// notef reports progress between runs, unless the output is JSON.
+func (s *settings) notef(cmd *cobra.Command, format string, args ...any) {
+	if !s.json {
+		fmt.Fprintf(cmd.ErrOrStderr(), format+"\n", args...)
+	}
 }
 
 // files writes the requested files. The HTML file describes one run, the CSV file all of them.
-func (s *settings) files(cmd *cobra.Command, rep *report.Report, all []*report.Report) error {
+func (s *settings) files(cmd *cobra.Command, rep *report.Report, all ...*report.Report) error {
 	for _, f := range []struct {
 		path  string
 		write func(io.Writer) error
@@ -136,13 +145,6 @@ func (s *settings) files(cmd *cobra.Command, rep *report.Report, all []*report.R
 		}
 	}
 	return nil
-}
-
-func printJSON(w io.Writer, v any) error {
-	enc := json.NewEncoder(w)
-	enc.SetEscapeHTML(false)
-	enc.SetIndent("", "  ")
-	return enc.Encode(v)
 }
 
 func writeFile(path string, write func(io.Writer) error) error {

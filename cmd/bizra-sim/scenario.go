@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -74,8 +75,19 @@ type about struct {
 	About string `json:"about"`
 }
 
+func (d described) table(w io.Writer) error {
+	lines := func(list []about) (text string) {
+		for _, x := range list {
+			text += fmt.Sprintf("  %-18s %s\n", x.Name, x.About)
+		}
+		return text
+	}
+	_, err := fmt.Fprintf(w, "Scenarios:\n%sFaults:\n%s", lines(d.Scenarios), lines(d.Faults))
+	return err
+}
+
 func newScenariosCommand() *cobra.Command {
-	var asJSON bool
+	s := &settings{}
 	c := &cobra.Command{Use: "scenarios", Short: "List the built-in scenarios and all faults",
 		Long: "scenarios lists the built-in scenarios for --scenario, and the faults that you can use in your own scenario files.",
 		Example: `  bizra-sim scenarios
@@ -84,29 +96,18 @@ func newScenariosCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var d described
 			for _, name := range sim.ScenarioNames() {
-				s, err := sim.LoadScenario(name)
+				scenario, err := sim.LoadScenario(name)
 				if err != nil {
 					return err
 				}
-				d.Scenarios = append(d.Scenarios, about{name, s.About})
+				d.Scenarios = append(d.Scenarios, about{name, scenario.About})
 			}
 			kinds := sim.FaultKinds()
 			for _, kind := range slices.Sorted(maps.Keys(kinds)) {
 				d.Faults = append(d.Faults, about{kind, kinds[kind]})
 			}
-			if asJSON {
-				return printJSON(cmd.OutOrStdout(), d)
-			}
-			fmt.Fprintln(cmd.OutOrStdout(), "Scenarios:")
-			for _, x := range d.Scenarios {
-				fmt.Fprintf(cmd.OutOrStdout(), "  %-18s %s\n", x.Name, x.About)
-			}
-			fmt.Fprintln(cmd.OutOrStdout(), "Faults:")
-			for _, x := range d.Faults {
-				fmt.Fprintf(cmd.OutOrStdout(), "  %-18s %s\n", x.Name, x.About)
-			}
-			return nil
+			return s.print(cmd, d, d.table)
 		}}
-	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	c.Flags().BoolVar(&s.json, "json", false, "print JSON")
 	return c
 }

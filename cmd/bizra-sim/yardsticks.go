@@ -2,7 +2,7 @@ package main
 
 import (
 	"errors"
-	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -37,7 +37,11 @@ func yardstickRuns() []yardstickRun {
 
 func newYardsticksCommand() *cobra.Command {
 	s := &settings{}
-	only := []string{"20", "minute", "100", "30000", growthName}
+	var known, only []string
+	for _, y := range yardstickRuns() {
+		known = append(known, y.name)
+	}
+	known = append(known, growthName)
 	c := &cobra.Command{Use: "yardsticks", Short: "Compare full-size runs with their limits",
 		Long: `yardsticks simulates 10,000 nodes with 20 certificates, the same with a workload of a minute, 10,000 nodes with
 100 certificates, 30,000 nodes, and growing numbers of nodes. It prints each figure with its limit, and exits with 1 if
@@ -45,21 +49,16 @@ one is missed. The limits for wall time are for an idle machine with two process
 		Example: `  bizra-sim yardsticks
   bizra-sim yardsticks --only 20,growth --json`,
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return s.yardsticks(cmd, only) }}
+		RunE: func(cmd *cobra.Command, _ []string) error { return s.yardsticks(cmd, known, only) }}
 	f := c.Flags()
 	f.Uint64Var(&s.seed, "seed", 1, "seed for topology, keys, placement and workload")
 	f.BoolVar(&s.json, "json", false, "print JSON")
 	f.DurationVar(&s.stall, "stall", stallDefault, "exit if virtual time does not advance for this long")
-	f.StringSliceVar(&only, "only", only, "run only these")
+	f.StringSliceVar(&only, "only", known, "run only these")
 	return c
 }
 
-func (s *settings) yardsticks(cmd *cobra.Command, only []string) error {
-	var known []string
-	for _, y := range yardstickRuns() {
-		known = append(known, y.name)
-	}
-	known = append(known, growthName)
+func (s *settings) yardsticks(cmd *cobra.Command, known, only []string) error {
 	for _, name := range only {
 		if !slices.Contains(known, name) {
 			return usagef("--only %s: it must be one of %s", name, strings.Join(known, ", "))
@@ -75,17 +74,13 @@ func (s *settings) yardsticks(cmd *cobra.Command, only []string) error {
 		if err := one.check(); err != nil {
 			return err
 		}
-		if !s.json {
-			fmt.Fprintf(cmd.ErrOrStderr(), "%d nodes, %d certificates\n", one.nodes, one.certificates)
-		}
+		s.notef(cmd, "%d nodes, %d certificates", one.nodes, one.certificates)
 		rep, err := one.child(cmd)
+		if err == nil && !s.json {
+			err = rep.Table(cmd.OutOrStdout())
+		}
 		if err != nil {
 			return err
-		}
-		if !s.json {
-			if err := rep.Table(cmd.OutOrStdout()); err != nil {
-				return err
-			}
 		}
 		list = append(list, report.Measure(y.name, rep, y.bounds)...)
 	}
@@ -96,11 +91,7 @@ func (s *settings) yardsticks(cmd *cobra.Command, only []string) error {
 		}
 		list = append(list, growth...)
 	}
-	if s.json {
-		if err := printJSON(cmd.OutOrStdout(), list); err != nil {
-			return err
-		}
-	} else if err := report.WriteYardsticks(cmd.OutOrStdout(), list); err != nil {
+	if err := s.print(cmd, list, func(w io.Writer) error { return report.WriteYardsticks(w, list) }); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(list, func(y report.Yardstick) bool { return !y.Met }) {

@@ -178,7 +178,7 @@ func (f *newFederation) writeStart(w io.Writer, homes []string) {
 		return slices.ContainsFunc(r.Voters, func(v federation.Voter) bool { return len(v.Addresses) > 0 })
 	}
 	if len(homes) > 1 && !slices.ContainsFunc(f.doc.Regions, hasAddress) {
-		join = fmt.Sprintf(" --join /ip4/ADDRESS/tcp/4420/p2p/%s", must(p2p.PeerID(f.doc.Regions[0].Voters[0].NodeKey)))
+		join = fmt.Sprintf(" --join /ip4/ADDRESS/tcp/4420/p2p/%s", p2p.PeerID(f.doc.Regions[0].Voters[0].NodeKey))
 	}
 	fmt.Fprintf(w, "Start a node:  bizra node --home %s%s\n", words.Shell(homes[0]), join)
 	if join != "" {

@@ -92,10 +92,7 @@ func (t *team) nodes() ([]peer.AddrInfo, error) {
 	addresses := slices.Clone(t.Addresses)
 	if r, ok := t.parsed.Region(t.Region); ok {
 		for _, v := range r.Voters {
-			id, err := p2p.PeerID(v.NodeKey)
-			if err != nil {
-				return nil, err
-			}
+			id := p2p.PeerID(v.NodeKey)
 			for _, a := range v.Addresses {
 				addresses = append(addresses, a+"/p2p/"+id.String())
 			}

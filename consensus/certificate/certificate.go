@@ -9,6 +9,7 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/note"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 )
@@ -108,31 +109,20 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 	return made, nil
 }
 
+// readBody returns the checkpoint of a signed note and its text, without checking signatures.
 func readBody(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, []byte, error) {
-	body, _, signed := bytes.Cut(text, []byte("\n\n"))
-	if !signed {
-		return nil, nil, fmt.Errorf("%w: it has no signature", ErrCertificate)
-	}
-	body = text[:len(body)+1]
-	c, err := checkpoint.ParseBody(body)
+	c, err := fsm.UnverifiedCheckpoint(text)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
-	return c, body, CheckDocument(c, doc)
+	return c, c.Body(), CheckDocument(c, doc)
 }
 
 // Verify verifies a certificate with the federation document. It must contain the origin's signature, then exactly one cosignature less
 // than the quorum, of different regions sorted by name, and nothing else. It returns the checkpoint and the names of the regions that
 // cosigned. An error wraps [ErrCertificate] or [ErrOtherDocument].
 func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoint, []string, error) {
-	if len(certificate) > NoteBytesMax {
-		return nil, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrCertificate, len(certificate), NoteBytesMax)
-	}
-	c, _, err := readBody(certificate, doc)
-	if err != nil {
-		return nil, nil, err
-	}
-	n, err := open(certificate, c, doc)
+	c, n, err := open(certificate, doc)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -149,19 +139,27 @@ func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoin
 	return c, cosigners, nil
 }
 
-func open(text []byte, c *checkpoint.Checkpoint, doc *federation.Document) (*note.Note, error) {
+// open verifies the signatures of a note by [Policy].
+func open(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, *note.Note, error) {
+	if len(text) > NoteBytesMax {
+		return nil, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrCertificate, len(text), NoteBytesMax)
+	}
+	c, body, err := readBody(text, doc)
+	if err != nil {
+		return nil, nil, err
+	}
 	policy, err := Policy(doc, c.Region())
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	_, n, err := torchwood.VerifyCheckpoint(text, policy)
 	if err != nil {
-		return nil, fmt.Errorf("%w of %q at size %d: %w", ErrCertificate, c.Origin, c.Size, err)
+		return nil, nil, fmt.Errorf("%w of %q at size %d: %w", ErrCertificate, c.Origin, c.Size, err)
 	}
-	if n.Text != string(c.Body()) {
-		return nil, fmt.Errorf("%w: its text contains more than the checkpoint's body", ErrCertificate)
+	if n.Text != string(body) {
+		return nil, nil, fmt.Errorf("%w: its text contains more than the checkpoint's body", ErrCertificate)
 	}
-	return n, nil
+	return c, n, nil
 }
 
 // names returns the regions that cosigned. The first signature must be the origin's, and the others must be sorted.

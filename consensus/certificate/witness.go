@@ -40,14 +40,7 @@ func WithWitnesses(certificate []byte, lines ...[]byte) []byte {
 
 // WithoutWitnesses removes the signatures whose keys are not in the document, and verifies the rest like [Verify].
 func WithoutWitnesses(served []byte, doc *federation.Document) (certificate []byte, c *checkpoint.Checkpoint, cosigners []string, err error) {
-	if len(served) > NoteBytesMax {
-		return nil, nil, nil, fmt.Errorf("%w: %d bytes, at most %d", ErrCertificate, len(served), NoteBytesMax)
-	}
-	c, _, err = readBody(served, doc)
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	n, err := open(served, c, doc)
+	_, n, err := open(served, doc)
 	if err != nil {
 		return nil, nil, nil, err
 	}

@@ -76,10 +76,8 @@ func TestCopiesOverLibp2p(t *testing.T) {
 	// The origin's voters change. The new voter may follow b as soon as b's copy of a lists it.
 	b := newOriginAt(t, fed, "b", time.Now().UnixMilli()).grow(5).seal()
 	serveOn(t, b, copying, func(c *ServerConfig) {
-		access, err := p2p.NewAccess(p2p.AccessConfig{Region: "b", Foreign: s.Voters, Logger: quiet()})
-		if err == nil {
-			err = access.SetDocument(fed.Document)
-		}
+		access := p2p.NewAccess(p2p.AccessConfig{Region: "b", Foreign: s.Voters, Logger: quiet()})
+		err := access.SetDocument(fed.Document)
 		if err != nil {
 			t.Fatal(err)
 		}

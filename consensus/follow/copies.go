@@ -188,9 +188,8 @@ func (s *Copies) Close() error {
 func (s *Copies) setVoters(region string, voters []fsm.Voter) {
 	named, regions := make(map[peer.ID]p2p.ForeignVoter, len(voters)), []string{region}
 	for _, v := range voters {
-		if id, err := p2p.PeerID(v.NodeKey); err == nil { // never fails, because the region has checked the key
-			named[id] = p2p.ForeignVoter{Regions: regions, Addresses: v.Addresses}
-		}
+		id := p2p.PeerID(v.NodeKey)
+		named[id] = p2p.ForeignVoter{Regions: regions, Addresses: v.Addresses}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

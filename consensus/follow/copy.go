@@ -76,9 +76,9 @@ func newCopy(s *Copies, region string) *Copy {
 	c.status.Region = region
 	c.metrics = instrument.New(s.cfg.Metrics, "bizra_copy", of(region))
 	c.rebuilt = c.metrics.Counter("rebuilt_total", "Times that the copy of another region's ledger was discarded and built again.")
-	c.metrics.GaugeFunc("open", "1 while the copy of another region's ledger is open.", func() float64 { return truth(c.Status().Open) })
-	c.metrics.GaugeFunc("paused", "1 while another region's ledger is not copied, because the disk lacks space or there is evidence against that region.", func() float64 { return truth(c.Status().Paused != "") })
-	c.metrics.GaugeFunc("blamed", "1 while most of a region's nodes send entries or seals that fail re-execution.", func() float64 { return truth(c.Status().Blame != nil) })
+	c.metrics.Flag("open", "1 while the copy of another region's ledger is open.", func() bool { return c.Status().Open })
+	c.metrics.Flag("paused", "1 while another region's ledger is not copied, because the disk lacks space or there is evidence against that region.", func() bool { return c.Status().Paused != "" })
+	c.metrics.Flag("blamed", "1 while most of a region's nodes send entries or seals that fail re-execution.", func() bool { return c.Status().Blame != nil })
 	return c
 }
 
@@ -101,11 +101,7 @@ func (c *Copy) Read(fn func(*fsm.View) error) error {
 	if c.replica == nil {
 		return fmt.Errorf("region %q: %w", c.region, ErrNoCopy)
 	}
-	v, err := c.replica.View()
-	if err != nil {
-		return err
-	}
-	return errors.Join(fn(v), v.Close())
+	return fsm.WithView(c.replica, fn)
 }
 
 // Suspect reports that reading the copy failed. The copy is closed and checked before it is used again. If it is damaged, it is built
@@ -137,8 +133,8 @@ func (c *Copy) run(ctx context.Context) {
 		if moved {
 			c.failures = 0
 		}
-		wait := min(reopenMax, reopenMin<<min(c.failures, 16))
 		c.failures++
+		wait := periodic.Backoff(reopenMin, reopenMax, c.failures)
 		if c.discarding != nil {
 			wait = max(0, time.Until(c.notBefore))
 			log.Error("the copy of another region's ledger will be discarded and built again", "wait", wait, "error", err)
@@ -189,8 +185,7 @@ func (c *Copy) follow(ctx context.Context) (moved bool, err error) {
 	if err = f.Run(following); ctx.Err() == nil && following.Err() != nil {
 		err = context.Cause(following)
 	}
-	var fork *forked
-	if errors.As(err, &fork) {
+	if fork, ok := errors.AsType[*forked](err); ok {
 		err = c.rewritten(ctx, f, fork)
 	}
 	moved = replica.Size() > from
@@ -202,7 +197,7 @@ func (c *Copy) followerConfig(replica CopyReplica) Config {
 	return Config{Host: cfg.Host, Region: c.region, Replica: replicaInTurn{replica, c.set.turns}, Foreign: true,
 		Peers:      func() []peer.ID { return cfg.Peers(c.region) },
 		OnAdvance:  func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
-		OnExecuted: func(s *fsm.Seal) { c.executed(s) },
+		OnExecuted: c.executed,
 		asideFor:   cfg.asideFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(cfg.OpenEntries), Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open}
 }
 
@@ -227,7 +222,7 @@ func (c *Copy) rewritten(ctx context.Context, f *Follower, fork *forked) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("whether the copy must be kept: %w", err)
+		return fmt.Errorf("find out whether the copy must be kept: %w", err)
 	}
 	// Later entries may be one peer's lie. Discarding them loses nothing.
 	if keep == 0 || f.mostHave(ctx, keep, root) {
@@ -236,7 +231,7 @@ func (c *Copy) rewritten(ctx context.Context, f *Follower, fork *forked) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	r := &Refused{Origin: c.region, Index: fork.at, Code: RefusedRewritten, Detail: cut(fork.Error()), Err: fork, Agreeing: fork.agreeing, Peers: fork.peers}
+	r := &Refused{Origin: c.region, Index: fork.at, Code: RefusedRewritten, Detail: cut(fork.Error()), Agreeing: fork.agreeing, Peers: fork.peers}
 	c.note(func(st *CopyStatus) { st.Blame = r })
 	c.set.cfg.OnRefused(r)
 	return fmt.Errorf("%w: %w", errKept, fork.err)
@@ -291,16 +286,7 @@ func (c *Copy) attach(replica CopyReplica, f *Follower, stop context.CancelCause
 	c.replicaMu.Lock()
 	c.replica = replica
 	c.replicaMu.Unlock()
-	var last *fsm.Seal
-	err := c.Read(func(v *fsm.View) (err error) {
-		if v.Seals() > 0 {
-			last, err = v.SealAt(v.Seals() - 1)
-		}
-		return err
-	})
-	if err != nil {
-		last = nil // the follower will report the error
-	}
+	last, _ := fsm.Query(replica, (*fsm.View).LastSeal) // after an error it is nil, and the follower will report the error
 	c.mu.Lock()
 	c.follower, c.stop, c.status.Open, c.status.Seal, c.unreadable = f, stop, true, last, false
 	c.status.Size = replica.Size()
@@ -316,24 +302,17 @@ func (c *Copy) detach(replica CopyReplica) error {
 	c.replica = nil
 	c.replicaMu.Unlock()
 	err := replica.Close()
+	c.setFollower(nil)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.follower != nil {
-		c.status.Status = c.follower.Status()
-	}
-	c.follower, c.stop, c.status.Open, c.closeErr = nil, nil, false, err
+	c.stop, c.status.Open, c.closeErr = nil, false, err
 	return err
 }
 
 // advanced is called after each commit and each seal.
 func (c *Copy) advanced(replica CopyReplica, size int64, sealed bool) {
 	c.size.Store(size)
-	var voters []fsm.Voter
-	v, err := replica.View()
-	if err == nil {
-		voters, err = v.Voters()
-		err = errors.Join(err, v.Close())
-	}
+	voters, err := fsm.Query(replica, (*fsm.View).Voters)
 	same := func(a, b fsm.Voter) bool { return a.NodeKey == b.NodeKey && slices.Equal(a.Addresses, b.Addresses) }
 	if err == nil && size > 0 && !slices.EqualFunc(voters, c.voters, same) { // if reading failed, the follower will report the error
 		c.voters = voters

@@ -7,11 +7,13 @@ type Feed struct {
 	mu      sync.Mutex
 	size    int64
 	changed chan struct{} // closed and replaced by Advance
-	told    map[*func(size int64, sealed bool)]struct{}
+	senders map[*sender]bool
 }
 
 // NewFeed returns a feed of a ledger with this many entries.
-func NewFeed(size int64) *Feed { return &Feed{size: size, changed: make(chan struct{})} }
+func NewFeed(size int64) *Feed {
+	return &Feed{size: size, changed: make(chan struct{}), senders: map[*sender]bool{}}
+}
 
 // Advance announces the new size of the ledger, and whether there may be a new seal. Call it when the entries can be read. It doesn't
 // block.
@@ -19,39 +21,35 @@ func (f *Feed) Advance(size int64, sealed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if sealed || size != f.size {
-		for look := range f.told {
-			(*look)(size, sealed)
+		for s := range f.senders {
+			s.news(size, sealed)
 		}
 	}
 	f.size = size
-	f.stir()
+	f.notifyLocked()
 }
 
-// Stir wakes everyone who waits for a change, for a reason other than a new entry or seal.
-func (f *Feed) Stir() {
+// Notify wakes everyone who waits for a change, for a reason other than a new entry or seal.
+func (f *Feed) Notify() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.stir()
+	f.notifyLocked()
 }
 
-// The caller holds mu.
-func (f *Feed) stir() {
+func (f *Feed) notifyLocked() {
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
 
-// tell makes each further Advance with news call look, until forget is called. Look must not block.
-func (f *Feed) tell(look func(size int64, sealed bool)) (forget func()) {
+// subscribe reports new entries and seals to a sender until unsubscribe is called.
+func (f *Feed) subscribe(s *sender) (unsubscribe func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.told == nil {
-		f.told = make(map[*func(int64, bool)]struct{})
-	}
-	f.told[&look] = struct{}{}
+	f.senders[s] = true
 	return func() {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		delete(f.told, &look)
+		delete(f.senders, s)
 	}
 }
 

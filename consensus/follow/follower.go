@@ -54,7 +54,8 @@ type Config struct {
 	Voters func() []peer.ID
 	// Suspects are not asked for the first [suspectFor]; see [Follower.Suspects].
 	Suspects []peer.ID
-	// Foreign is set for another region's ledger. The whole region may lie. So the follower verifies signatures and log times, and reports to OnRefused what most peers send and the replica refuses, instead of stopping.
+	// Foreign is set for another region's ledger. The whole region may lie, so the follower verifies signatures and log times.
+	// If the replica refuses what most peers send, the follower calls OnRefused instead of stopping.
 	Foreign bool
 	// OnRefused is called for every entry and seal of a foreign ledger that the replica refuses. Run calls it for each peer, again whenever
 	// the peer sends it again, a few times an hour. An error ends Run.
@@ -108,11 +109,10 @@ type Follower struct {
 
 	expected atomic.Int64 // size of the region's ledger according to others than the current peer
 
-	mu      sync.Mutex // guards the fields below
-	status  Status
-	tipAt   time.Time            // when the replica last had everything that its peer had
-	tipAge  time.Duration        // how old that peer was then
-	sources map[peer.ID]struct{} // non-voters that sent entries which no voter has confirmed yet
+	mu        sync.Mutex // guards the fields below
+	status    Status
+	currentAt time.Time            // when the replica last had everything that its region had committed, at the earliest; zero if it never had
+	sources   map[peer.ID]struct{} // non-voters that sent entries which no voter has confirmed yet
 }
 
 type replicaPosition struct {
@@ -136,22 +136,17 @@ func New(cfg Config) (*Follower, error) {
 }
 
 func (f *Follower) readPosition() error {
-	v, err := f.cfg.Replica.View()
+	err := fsm.WithView(f.cfg.Replica, func(v *fsm.View) error {
+		f.at = replicaPosition{size: f.cfg.Replica.Size(), seals: v.Seals(), timeMillis: v.LogTimeMillis()}
+		last, err := v.LastSeal()
+		if last != nil {
+			f.at.sealedSize = last.Size
+		}
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("follow: %w: %w", ErrReplica, err)
 	}
-	at := replicaPosition{size: f.cfg.Replica.Size(), seals: v.Seals(), timeMillis: v.LogTimeMillis()}
-	if at.seals > 0 {
-		s, sealErr := v.SealAt(at.seals - 1)
-		if sealErr == nil {
-			at.sealedSize = s.Size
-		}
-		err = sealErr
-	}
-	if err := errors.Join(err, v.Close()); err != nil {
-		return fmt.Errorf("follow: %w: %w", ErrReplica, err)
-	}
-	f.at = at
 	return nil
 }
 
@@ -195,14 +190,6 @@ func (f *Follower) Run(ctx context.Context) error {
 
 func (f *Follower) peers() []peer.ID { return f.others(f.cfg.Peers()) }
 
-// decidingPeers returns the peers that can show that the replica is wrong. More than half of them must agree.
-func (f *Follower) decidingPeers() []peer.ID {
-	if f.cfg.Foreign {
-		return f.peers()
-	}
-	return f.others(f.cfg.Voters())
-}
-
 func (f *Follower) others(all []peer.ID) []peer.ID {
 	seen := map[peer.ID]struct{}{f.cfg.Host.ID(): {}}
 	var peers []peer.ID
@@ -217,8 +204,8 @@ func (f *Follower) others(all []peer.ID) []peer.ID {
 
 // leave records why a peer was left. It returns an error if this replica is wrong.
 func (f *Follower) leave(p peer.ID, err error) error {
-	var why *fault
-	if !errors.As(err, &why) {
+	why, ok := errors.AsType[*fault](err)
+	if !ok {
 		why = &fault{reason: leftNetwork, err: err}
 	}
 	f.metrics.left.WithLabelValues(why.reason).Inc()
@@ -245,9 +232,9 @@ func (f *Follower) leave(p peer.ID, err error) error {
 		return nil
 	}
 	if f.cfg.Foreign {
-		return f.foreignClaim(p, why)
+		return f.foreignClaim(why)
 	}
-	voters := f.decidingPeers()
+	voters := f.others(f.cfg.Voters()) // more than half of them must agree that the replica is wrong
 	agree := f.history.claimants(*why.claim, voters)
 	if agree < len(voters)/2+1 {
 		return nil

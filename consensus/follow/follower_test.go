@@ -224,7 +224,7 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 				c.Host, c.OnAdvance = namedHost{id: peer.ID(fmt.Sprint("member", i))}, feed.Advance
 			})
 			cfg := o.serverConfig()
-			cfg.Lend, cfg.Age, cfg.Feed = lends(members[i].replica.View), members[i].f.Age, feed
+			cfg.Lend, cfg.Age, cfg.Feed = lends(members[i].replica.View), func() time.Duration { return members[i].f.Status().Age }, feed
 			srv := newServer(cfg)
 			meshes[1-i].add(peer.ID(fmt.Sprint("member", i)), serves(srv))
 		}
@@ -235,7 +235,7 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 			synctest.Wait()
 			for i, m := range members {
 				sameAs(t, o, m.replica)
-				if a := m.f.Age(); a > 10*time.Second {
+				if a := m.f.Status().Age; a > 10*time.Second {
 					t.Fatalf("while the voter is there, member %d is %v old", i, a)
 				}
 			}
@@ -247,7 +247,7 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 		for i := range 20 {
 			pass(30 * time.Second)
 			for j, m := range members {
-				if a, least := m.f.Age(), time.Duration(i+1)*30*time.Second; a < least || a > least+15*time.Second {
+				if a, least := m.f.Status().Age, time.Duration(i+1)*30*time.Second; a < least || a > least+15*time.Second {
 					t.Fatalf("%v after the voter went, member %d is %v old", least, j, a)
 				}
 			}
@@ -262,7 +262,7 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 		pass(time.Minute)
 		for i, m := range members {
 			sameAs(t, o, m.replica)
-			if a := m.f.Age(); a > 10*time.Second {
+			if a := m.f.Status().Age; a > 10*time.Second {
 				t.Fatalf("after the voter came back, member %d is %v old", i, a)
 			}
 			_ = m.stop()
@@ -444,7 +444,7 @@ func TestNobodyToFollow(t *testing.T) {
 		if n.opened("follower") != 0 {
 			t.Fatal("a follower followed itself")
 		}
-		if a := r.f.Age(); a != ageUnknown {
+		if a := r.f.Status().Age; a != ageUnknown {
 			t.Fatalf("age %v of a replica that never heard of its region", a)
 		}
 		o := newOrigin(t, fed, "a").grow(3)

@@ -46,8 +46,6 @@ type Refused struct {
 	Index  int64  // of the entry; for a seal, its size
 	Code   string // one of the constants above
 	Detail string // at most 512 bytes
-	Err    error
-	Peer   peer.ID // that sent it
 	// Agreeing of Peers nodes have sent the same since the copy last advanced. A single node may lie or have a damaged disk. If most nodes
 	// agree, the region itself is responsible.
 	Agreeing, Peers int
@@ -117,12 +115,8 @@ func (f *Follower) checkRoot(fr *frame) error {
 	if fr.Kind == frameRefusal {
 		return nil
 	}
-	v, err := f.cfg.Replica.View()
+	root, err := fsm.Query(f.cfg.Replica, func(v *fsm.View) (tlog.Hash, error) { return v.Ledger().Root(f.at.size) })
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrReplica, err)
-	}
-	root, err := v.Ledger().Root(f.at.size)
-	if err := errors.Join(err, v.Close()); err != nil {
 		return fmt.Errorf("%w: %w", ErrReplica, err)
 	}
 	if !bytes.Equal(root[:], fr.Root) {
@@ -133,14 +127,14 @@ func (f *Follower) checkRoot(fr *frame) error {
 
 // foreignClaim reports a claim about a foreign ledger. It concerns the region, not the replica. If it returns an error, Run must end with
 // it.
-func (f *Follower) foreignClaim(p peer.ID, why *fault) error {
+func (f *Follower) foreignClaim(why *fault) error {
 	if why.code == unknownVersion {
 		return nil
 	}
 	peers := f.peers()
 	agree := f.history.claimants(*why.claim, peers)
 	if why.reason != leftFork {
-		r := &Refused{Origin: f.cfg.Region, Index: f.at.size, Code: why.code, Detail: cut(why.Error()), Err: why.err, Peer: p, Agreeing: agree, Peers: len(peers)}
+		r := &Refused{Origin: f.cfg.Region, Index: f.at.size, Code: why.code, Detail: cut(why.Error()), Agreeing: agree, Peers: len(peers)}
 		f.metrics.refused.WithLabelValues(r.Code).Inc()
 		if r.Most() {
 			f.cfg.Logger.Error("most nodes of a region send entries or seals that fail re-execution; this region doesn't vote for them and tries again later",
@@ -169,13 +163,8 @@ func (f *Follower) mostHave(ctx context.Context, size int64, root tlog.Hash) boo
 func (f *Follower) ask(ctx context.Context, p peer.ID, size int64) (*frame, error) {
 	ctx, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
-	s, err := f.cfg.open(ctx, p)
+	s, err := f.send(ctx, p, &requestBody{Region: f.cfg.Region, From: size, SealsFrom: size, EntriesMax: 1})
 	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = s.Reset() }()
-	defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
-	if err := writeRequest(s, &requestBody{Region: f.cfg.Region, From: size, SealsFrom: size, EntriesMax: 1}); err != nil {
 		return nil, err
 	}
 	return readFrame(s)

@@ -197,7 +197,7 @@ func TestARegionThatLiesIsReportedAndAskedAgain(t *testing.T) {
 				}
 				for i, got := range claims {
 					if got.Origin != "a" || got.Index != c.index || got.Code != c.code || got.Agreeing != i+1 || got.Peers != 3 || got.Most() != (i > 0) ||
-						got.Err == nil || got.Detail == "" || len(got.Detail) > statusErrorMax {
+						got.Detail == "" || len(got.Detail) > statusErrorMax {
 						t.Errorf("refusal %d: %+v", i, got)
 					}
 				}
@@ -265,7 +265,7 @@ func TestOneVoterThatLiesIsNotItsRegion(t *testing.T) {
 		r := start(t, fed, n, told.config)
 		pass(time.Second)
 		sameAs(t, o, r.replica)
-		if claims := told.told(); lied != 1 || len(claims) != 1 || claims[0].Most() || claims[0].Peer != "v1" {
+		if claims := told.told(); lied != 1 || len(claims) != 1 || claims[0].Most() || claims[0].Agreeing != 1 {
 			t.Errorf("%d lies, refusals %v", lied, claims)
 		}
 		_ = r.stop()

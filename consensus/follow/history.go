@@ -3,6 +3,8 @@ package follow
 import (
 	"crypto/sha256"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -51,12 +53,7 @@ type claim [sha256.Size]byte
 func forkClaim() *claim { return newClaim(leftFork, nil) }
 
 func newClaim(kind string, data []byte) *claim {
-	h := sha256.New()
-	h.Write([]byte(kind))
-	h.Write([]byte{0})
-	h.Write(data)
-	c := claim(h.Sum(nil))
-	return &c
+	return new(claim(sha256.Sum256(slices.Concat([]byte(kind), []byte{0}, data))))
 }
 
 type candidate struct {
@@ -77,18 +74,13 @@ func newPeerHistory(asideFor time.Duration) *peerHistory {
 
 func (h *peerHistory) choose(peers []peer.ID, now time.Time) (p peer.ID, wait time.Duration) {
 	h.keep(peers, now)
+	wait = nobodyWait // the list of peers may change
 	for _, p := range peers {
 		c := h.known[p]
 		if c == nil || !now.Before(c.notBefore) {
 			return p, 0
 		}
-		if until := c.notBefore.Sub(now); wait == 0 || until < wait {
-			wait = until
-		}
-	}
-	// The list of peers may change earlier.
-	if wait == 0 || wait > nobodyWait {
-		wait = nobodyWait
+		wait = min(wait, c.notBefore.Sub(now))
 	}
 	return "", wait
 }
@@ -104,15 +96,9 @@ func (h *peerHistory) suspect(peers []peer.ID, now time.Time) {
 
 // keep forgets peers that are no longer listed, except suspects.
 func (h *peerHistory) keep(peers []peer.ID, now time.Time) {
-	wanted := make(map[peer.ID]struct{}, len(peers))
-	for _, p := range peers {
-		wanted[p] = struct{}{}
-	}
-	for p, c := range h.known {
-		if _, ok := wanted[p]; !ok && c.notBefore.Sub(now) <= h.asideFor {
-			delete(h.known, p)
-		}
-	}
+	maps.DeleteFunc(h.known, func(p peer.ID, c *candidate) bool {
+		return c.notBefore.Sub(now) <= h.asideFor && !slices.Contains(peers, p)
+	})
 }
 
 // left records why a peer was left, and reports whether it has failed several times in a row.
@@ -122,8 +108,7 @@ func (h *peerHistory) left(p peer.ID, why *fault, now time.Time) (repeated bool)
 		c = &candidate{}
 		h.known[p] = c
 	}
-	var e *early
-	if errors.As(why.err, &e) { // this is not the peer's fault
+	if e, ok := errors.AsType[*early](why.err); ok { // this is not the peer's fault
 		c.notBefore = now.Add(min(max(e.until.Sub(now), retryMin), earlyMax))
 		return false
 	}
@@ -133,7 +118,7 @@ func (h *peerHistory) left(p peer.ID, why *fault, now time.Time) (repeated bool)
 	}
 	wait := h.asideFor
 	if !why.lie() {
-		wait = min(retryMax, retryMin<<min(c.failures-1, 16))
+		wait = periodic.Backoff(retryMin, retryMax, c.failures)
 	}
 	// Half of the wait is random, so that followers that lost the same peer don't return together.
 	wait = wait/2 + periodic.Jitter(wait/2)

@@ -44,10 +44,7 @@ func knows(h, other host.Host) {
 // serveOn serves an origin on a host with the region's access rules.
 func serveOn(t testing.TB, o *origin, h host.Host, change ...func(*ServerConfig)) *Server {
 	t.Helper()
-	access, err := p2p.NewAccess(p2p.AccessConfig{Region: o.region, Logger: quiet()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	access := p2p.NewAccess(p2p.AccessConfig{Region: o.region, Logger: quiet()})
 	if err := access.SetDocument(o.fed.Document); err != nil {
 		t.Fatal(err)
 	}
@@ -56,10 +53,7 @@ func serveOn(t testing.TB, o *origin, h host.Host, change ...func(*ServerConfig)
 	for _, c := range change {
 		c(&cfg)
 	}
-	srv, err := Serve(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	srv := Serve(cfg)
 	t.Cleanup(func() { _ = srv.Close() })
 	return srv
 }
@@ -242,7 +236,7 @@ func TestLimitsOverLibp2p(t *testing.T) {
 	check.Eventually(t, patience, "all are served", func() bool {
 		return srv.streams.Stats().Open == streamsPerPeerMax || check.Count(t, srv.metrics.ended.WithLabelValues("slow")) > 0
 	})
-	if _, err := readFrame(open()); !errors.Is(streamError(err), p2p.ErrBusy) {
+	if _, err := readFrame(open()); !errors.Is(p2p.StreamError(t.Context(), err), p2p.ErrBusy) {
 		t.Fatalf("a fifth stream: %v", err)
 	}
 	check.Eventually(t, patience, "the slow readers are cut off", func() bool {

@@ -10,7 +10,6 @@ import (
 func of(region string) prometheus.Labels { return prometheus.Labels{"of": region} }
 
 type serverMetrics struct {
-	*instrument.Set
 	open  prometheus.Gauge
 	count prometheus.Counter
 	bytes prometheus.Counter
@@ -20,7 +19,7 @@ type serverMetrics struct {
 
 func newServerMetrics(cfg *ServerConfig) *serverMetrics {
 	s := instrument.New(cfg.Metrics, "bizra_entries_server", of(cfg.Region))
-	return &serverMetrics{Set: s,
+	return &serverMetrics{
 		open:  s.Gauge("streams", "Followers being served now."),
 		count: s.Counter("entries_total", "Entries sent to followers."),
 		bytes: s.Counter("bytes_total", "Bytes of entries sent to followers."),
@@ -55,7 +54,7 @@ func newFollowerMetrics(cfg *Config, status func() Status) *followerMetrics {
 	gauge("lag_entries", "Entries that the replica lacked at the last message from the followed peer.", func(s Status) float64 { return float64(s.LagEntries) })
 	gauge("lag_seconds", "Log time by which the followed peer was ahead at its last message.", func(s Status) float64 { return float64(s.LagMillis) / 1000 })
 	gauge("age_seconds", "Longest possible time since the replica had everything that the region had committed.", func(s Status) float64 { return s.Age.Seconds() })
-	gauge("diverged", "1 if the replica diverged and the follower stopped.", func(s Status) float64 { return truth(s.Diverged != "") })
+	gauge("diverged", "1 if the replica diverged and the follower stopped.", func(s Status) float64 { return instrument.Bool(s.Diverged != "") })
 	return &followerMetrics{Set: s,
 		count:   s.Counter("entries_total", "Entries taken from peers and re-executed."),
 		bytes:   s.Counter("bytes_total", "Bytes of entries taken from peers."),
@@ -63,13 +62,6 @@ func newFollowerMetrics(cfg *Config, status func() Status) *followerMetrics {
 		left:    s.Counters("peers_left_total", "Times that the follower disconnected a peer, by reason.", "reason"),
 		early:   s.Counter("early_total", "Times that an entry of another region had to wait, because its log time was more than 10 s ahead of this clock."),
 		refused: s.Counters("refused_total", "Entries and seals of another region that re-execution refused, by code.", "code")}
-}
-
-func truth(b bool) float64 {
-	if b {
-		return 1
-	}
-	return 0
 }
 
 func entryBytes(entries [][]byte) int {

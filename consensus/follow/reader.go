@@ -32,21 +32,20 @@ func (a *arrival) rest(size int64) *arrival {
 }
 
 type frameReader struct {
-	stream     Stream
-	silenceMax time.Duration
-	verify     bool
-	open       OpenEntries
+	stream Stream
+	verify bool
+	open   OpenEntries
 }
 
 func (in *frameReader) next() *arrival {
-	watchdog := time.AfterFunc(in.silenceMax, func() { _ = in.stream.Reset() })
+	watchdog := time.AfterFunc(silenceMax, func() { _ = in.stream.Reset() })
 	fr, err := readFrame(in.stream)
 	a := &arrival{frame: fr, received: time.Now()}
 	switch inTime := watchdog.Stop(); {
 	case !inTime:
-		a.err = &fault{reason: leftSilent, err: fmt.Errorf("no frame arrived within %v", in.silenceMax)}
+		a.err = &fault{reason: leftSilent, err: fmt.Errorf("no frame arrived within %v", silenceMax)}
 	case err != nil:
-		a.err = &fault{reason: reasonOf(err), err: streamError(err)}
+		a.err = leaveReason(err)
 	case fr.Kind == frameEntries:
 		a.parsed, a.good, a.flaw = in.open(fr.Entries, in.verify)
 	}

@@ -37,10 +37,7 @@ func (c busy) test(t *testing.T) {
 	o := newOrigin(t, openFed(), "a")
 	cfg := o.serverConfig()
 	if c.abroad {
-		var err error
-		if cfg.Access, err = p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: quiet()}); err != nil { // has no peers
-			t.Fatal(err)
-		}
+		cfg.Access = p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: quiet()}) // has no peers
 	}
 	srv := newServer(cfg)
 	near, done := asked(srv, 0, 0)

@@ -51,7 +51,7 @@ const (
 type Source struct {
 	Lend func(fn func(*fsm.View) error) error // calls fn with a view of the current state, for each frame
 	Feed *Feed                                // advanced after each commit and each seal
-	// Age returns how old this node's knowledge of the region is: 0 for a voter with a leader, [Follower.Age] for a member.
+	// Age returns how old this node's knowledge of the region is: 0 for a voter with a leader, [Status.Age] for a member.
 	Age func() time.Duration
 }
 
@@ -95,17 +95,11 @@ type Server struct {
 }
 
 // Serve serves a region's ledger to peers with access to the protocol.
-func Serve(cfg ServerConfig) (*Server, error) {
+func Serve(cfg ServerConfig) *Server {
 	srv := newServer(cfg)
-	var err error
-	srv.streams, err = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolEntries,
-		p2p.Limits{RequestBytesMax: requestBytesMax, ResponseBytesMax: FrameBytesMax, ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, RoomForAll: true},
+	srv.streams = p2p.ServeStream(cfg.Host, cfg.Access, p2p.ProtocolEntries, p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, RoomForAll: true},
 		func(ctx context.Context, from peer.ID, s network.Stream) error { return srv.handle(ctx, from, s) })
-	if err != nil {
-		srv.metrics.Unregister()
-		return nil, err
-	}
-	return srv, nil
+	return srv
 }
 
 func newServer(cfg ServerConfig) *Server {
@@ -114,30 +108,21 @@ func newServer(cfg ServerConfig) *Server {
 }
 
 // Close ends all streams and waits for them.
-func (srv *Server) Close() error {
-	err := srv.streams.Close()
-	srv.metrics.Unregister()
-	return err
-}
+func (srv *Server) Close() error { return srv.streams.Close() }
 
+// handle serves a stream, and counts and logs its end. It returns nil if the stream ended normally.
 func (srv *Server) handle(ctx context.Context, from peer.ID, s Stream) error {
 	srv.metrics.open.Inc()
 	defer srv.metrics.open.Dec()
-	return srv.ended(from, srv.stream(ctx, from, s))
-}
-
-// ended counts and logs the end of a stream. It returns nil if the stream ended normally.
-func (srv *Server) ended(from peer.ID, err error) error {
+	err := srv.stream(ctx, from, s)
 	srv.metrics.ended.WithLabelValues(endReason(err)).Inc()
-	log := srv.cfg.Logger.Debug
-	if errors.Is(err, errSlowReader) || errors.Is(err, errChatter) {
-		log = srv.cfg.Logger.Warn
+	switch {
+	case errors.Is(err, errSlowReader) || errors.Is(err, errChatter):
+		srv.cfg.Logger.Warn("stream of entries ended", "peer", from, "error", err)
+	case err != nil:
+		srv.cfg.Logger.Debug("stream of entries ended", "peer", from, "error", err)
 	}
-	if err != nil {
-		log("stream of entries ended", "peer", from, "error", err)
-	}
-	var no *refusal
-	if errors.As(err, &no) {
+	if _, refused := errors.AsType[*refusal](err); refused {
 		return nil // closes the stream normally, so that the refusal arrives
 	}
 	return err
@@ -172,7 +157,7 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, s Stream) error {
 		return srv.refuse(s, &frame{}, err)
 	}
 	p := srv.newSender(from, s, src, want)
-	forget := src.Feed.tell(p.news)
+	unsubscribe := src.Feed.subscribe(p)
 	p.task.Start(0, p.round)
 	left := awaitLeave(s)
 	if left == nil {
@@ -181,7 +166,7 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, s Stream) error {
 		case <-ctx.Done():
 		}
 	}
-	forget()
+	unsubscribe()
 	select {
 	case <-p.ended:
 		stop() // so that written frames still arrive

@@ -379,7 +379,7 @@ func TestFeedWakesEveryone(t *testing.T) {
 func TestStirChangesNoSize(t *testing.T) {
 	f := NewFeed(3)
 	changed := f.Changed()
-	f.Stir()
+	f.Notify()
 	select {
 	case <-changed:
 	default:

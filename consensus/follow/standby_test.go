@@ -30,10 +30,7 @@ type standingBy struct {
 
 func peerOf(t *testing.T, fed *testfed.Federation, region string, voter int) peer.ID {
 	t.Helper()
-	id, err := p2p.PeerID(fed.Nodes[region][voter].Public())
-	if err != nil {
-		t.Fatal(err)
-	}
+	id := p2p.PeerID(fed.Nodes[region][voter].Public())
 	return id
 }
 
@@ -43,10 +40,8 @@ func newStanding(t *testing.T, n *mesh) *standingBy {
 	s := &standingBy{o: presentOrigin(t, fed).grow(20).seal(), told: &abroad{}, disks: newDisks(fed)}
 	n.add("a1", serves(s.o.server()))
 	s.leading = startCopies(t, newDisks(fed), s.told, n, map[string][]peer.ID{"a": {"a1"}})
-	access, err := p2p.NewAccess(p2p.AccessConfig{Region: "b", Logger: quiet()})
-	if err == nil {
-		err = access.SetDocument(fed.Document)
-	}
+	access := p2p.NewAccess(p2p.AccessConfig{Region: "b", Logger: quiet()})
+	err := access.SetDocument(fed.Document)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ type Status struct {
 	Seals      int64
 	LagEntries int64         // entries that the peer has and the replica lacks
 	LagMillis  int64         // the same in log time
-	Age        time.Duration // [Follower.Age]
+	Age        time.Duration // how long ago, at most, the replica had everything that its region had committed; a year if it never had
 	LastError  string        // why the last peer was left
 	Refused    string        // the last wrong thing that a peer sent since the replica advanced
 	EarlyUntil time.Time     // when the next entry of a foreign ledger can be accepted; zero unless it is early
@@ -30,24 +30,8 @@ func (f *Follower) Status() Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.status
-	s.Age = f.age()
+	s.Age = clampAge(time.Since(f.currentAt))
 	return s
-}
-
-// Age returns how long ago, at most, the replica had everything that its region had committed. It is a year if it never had since New.
-// Members pass it on to their followers ([ServerConfig.Age]). It is safe for concurrent use.
-func (f *Follower) Age() time.Duration {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.age()
-}
-
-// The caller holds mu.
-func (f *Follower) age() time.Duration {
-	if !f.status.CaughtUp {
-		return ageUnknown
-	}
-	return clampAge(time.Since(f.tipAt) + f.tipAge)
 }
 
 func (f *Follower) set(change func(*Status)) {
@@ -80,8 +64,7 @@ func (f *Follower) updateStatus(fr *frame, received time.Time, advanced bool) {
 		return
 	}
 	// An older peer doesn't make the replica older.
-	age := time.Duration(fr.AgeMillis) * time.Millisecond
-	if now := time.Since(received); !f.status.CaughtUp || age+now < time.Since(f.tipAt)+f.tipAge {
-		f.status.CaughtUp, f.tipAt, f.tipAge = true, received, age
+	if at := received.Add(-time.Duration(fr.AgeMillis) * time.Millisecond); at.After(f.currentAt) {
+		f.currentAt, f.status.CaughtUp = at, true
 	}
 }

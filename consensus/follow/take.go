@@ -18,27 +18,43 @@ import (
 )
 
 func (f *Follower) follow(ctx context.Context, p peer.ID) error {
-	f.lacking = lack{}
-	opening, cancel := context.WithTimeout(ctx, openTimeout)
-	s, err := f.cfg.open(opening, p)
-	cancel()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s, err := f.send(ctx, p, f.request())
 	if err != nil {
-		return &fault{reason: reasonOf(err), err: streamError(err)}
+		return leaveReason(err)
 	}
 	votes := f.votes(p)
 	f.set(func(st *Status) { st.Peer, st.Votes = p, votes })
-	f.document = incoming{}
+	f.lacking, f.document = lack{}, incoming{}
 	if f.began.IsZero() {
 		f.began = time.Now()
 	}
-	// Streams ignore the context.
-	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
-	defer stop()
-	defer func() { _ = s.Reset() }()
-	if err := writeRequest(s, f.request()); err != nil {
-		return &fault{reason: reasonOf(err), err: streamError(err)}
-	}
 	return f.take(ctx, p, s, votes)
+}
+
+// send opens a stream and sends a request. The stream is reset when ctx ends.
+func (f *Follower) send(ctx context.Context, p peer.ID, request *requestBody) (Stream, error) {
+	opening, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	s, err := f.cfg.open(opening, p)
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { _ = s.Reset() })
+	return s, writeRequest(s, request)
+}
+
+// leaveReason says why a peer is left after an error of its stream.
+func leaveReason(err error) *fault {
+	switch err := p2p.StreamError(context.Background(), err); {
+	case errors.Is(err, ErrMalformed), errors.Is(err, p2p.ErrFrameMalformed), errors.Is(err, p2p.ErrFrameTooLong), errors.Is(err, p2p.ErrFrameVersion):
+		return &fault{reason: leftMalformed, err: err}
+	case errors.Is(err, p2p.ErrCallRefused), errors.Is(err, p2p.ErrBusy):
+		return &fault{reason: leftRefused, err: err}
+	default:
+		return &fault{reason: leftNetwork, err: err}
+	}
 }
 
 func (f *Follower) request() *requestBody {
@@ -55,17 +71,17 @@ func (f *Follower) request() *requestBody {
 // take applies the frames that arrive. While a goroutine applies one, this one reads the next and verifies its signatures. No goroutine
 // waits between frames.
 func (f *Follower) take(ctx context.Context, p peer.ID, s Stream, votes bool) error {
-	in := &frameReader{stream: s, silenceMax: silenceMax, verify: !votes, open: f.cfg.OpenEntries}
+	in := &frameReader{stream: s, verify: !votes, open: f.cfg.OpenEntries}
 	taken := make(chan error, 1) // result of the previous frame
 	taken <- nil
-	var says int64 // size of the peer's ledger according to its last frame
+	var peerSize int64 // size of the peer's ledger according to its last frame
 	for first := true; ; first = false {
 		a := in.next()
 		if err := <-taken; err != nil {
 			return err
 		}
 		if a.err != nil {
-			if f.cfg.once && !first && errors.Is(a.err, io.EOF) && f.at.size == says {
+			if f.cfg.once && !first && errors.Is(a.err, io.EOF) && f.at.size == peerSize {
 				return errCaughtUp
 			}
 			return a.err
@@ -73,7 +89,7 @@ func (f *Follower) take(ctx context.Context, p peer.ID, s Stream, votes bool) er
 		if votes && !f.votes(p) {
 			return &fault{reason: leftRefused, err: errors.New("the peer is no longer a voter")}
 		}
-		says = a.frame.Size
+		peerSize = a.frame.Size
 		go func() {
 			err := f.takeOne(ctx, p, a, first)
 			if err != nil {
@@ -87,9 +103,11 @@ func (f *Follower) take(ctx context.Context, p peer.ID, s Stream, votes bool) er
 func (f *Follower) takeOne(ctx context.Context, p peer.ID, a *arrival, first bool) error {
 	if first {
 		f.logFollowing(p, a.frame)
-	}
-	if err := f.expect(a.frame, first); err != nil {
-		return err
+		if err := f.checkRoot(a.frame); err != nil {
+			return err
+		}
+	} else if len(a.frame.Root) > 0 {
+		return outOfOrder("a root that was not requested")
 	}
 	if err := f.takeUp(ctx, p, a); err != nil {
 		return err
@@ -98,18 +116,6 @@ func (f *Follower) takeOne(ctx context.Context, p peer.ID, a *arrival, first boo
 		return errCaughtUp
 	}
 	return nil
-}
-
-// expect checks the root in the first frame. Later frames must not have one.
-func (f *Follower) expect(fr *frame, first bool) error {
-	switch {
-	case first:
-		return f.checkRoot(fr)
-	case len(fr.Root) > 0:
-		return outOfOrder("a root that was not requested")
-	default:
-		return nil
-	}
 }
 
 // takeUp applies a frame. It waits if entries are a little early.
@@ -126,8 +132,8 @@ func (f *Follower) takeUp(ctx context.Context, p peer.ID, a *arrival) error {
 		if err == nil {
 			return f.checkExpected()
 		}
-		var e *early
-		if !errors.As(err, &e) {
+		e, isEarly := errors.AsType[*early](err)
+		if !isEarly {
 			return err
 		}
 		wait := f.waitEarly(e)
@@ -147,19 +153,6 @@ func (f *Follower) logFollowing(p peer.ID, fr *frame) {
 		level = slog.LevelDebug
 	}
 	f.cfg.Logger.Log(context.Background(), level, "following", "peer", p, "size", f.at.size, "peer_size", fr.Size)
-}
-
-func streamError(err error) error { return p2p.StreamError(context.Background(), err) }
-
-func reasonOf(err error) string {
-	switch err := streamError(err); {
-	case errors.Is(err, ErrMalformed), errors.Is(err, p2p.ErrFrameMalformed), errors.Is(err, p2p.ErrFrameTooLong), errors.Is(err, p2p.ErrFrameVersion):
-		return leftMalformed
-	case errors.Is(err, p2p.ErrCallRefused), errors.Is(err, p2p.ErrBusy):
-		return leftRefused
-	default:
-		return leftNetwork
-	}
 }
 
 // apply applies a frame. It reports whether the replica advanced, even if it also returns an error.

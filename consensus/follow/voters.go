@@ -86,7 +86,7 @@ type lack struct {
 	size  int64
 }
 
-// leastGain is how many entries a peer must send within StaleAfter while the replica lacks some. A link of 250 kbit/s is ten times faster.
+// leastGain is how many entries a peer must send within staleAfter while the replica lacks some. A link of 250 kbit/s is ten times faster.
 const leastGain = 64
 
 func (f *Follower) checkExpected() error {

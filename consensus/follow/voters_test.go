@@ -31,10 +31,7 @@ func TestAVoterThatTwoRegionsName(t *testing.T) {
 		s.setVoters(c.region, c.names)
 		var of [2]p2p.ForeignVoter
 		for j, name := range []string{"x", "y"} {
-			id, err := p2p.PeerID(testfed.Key(name).Public())
-			if err != nil {
-				t.Fatal(err)
-			}
+			id := p2p.PeerID(testfed.Key(name).Public())
 			of[j] = s.Voters()[id]
 			if len(of[j].Addresses) != len(of[j].Regions) {
 				t.Errorf("step %d: %s is named by %v, with the addresses %v", i, name, of[j].Regions, of[j].Addresses)
@@ -57,20 +54,14 @@ func TestNoRegionTakesAnothersVoter(t *testing.T) {
 			n.add("b1", serves(origins["b"].server()))
 			disks, peers := newDisks(fed), map[string][]peer.ID{"a": {"a1"}, "b": {"b1"}}
 			added := testfed.Key("a-4")
-			id, err := p2p.PeerID(added.Public())
-			if err != nil {
-				t.Fatal(err)
-			}
+			id := p2p.PeerID(added.Public())
 			s := startCopies(t, disks, told, n, peers)
 			for _, region := range order {
 				origins[region].addVoter("a-4", added.Public(), "/ip4/10.0.0.9/tcp/4")
 				pass(2 * apart)
 			}
 			for restart := range 10 {
-				access, err := p2p.NewAccess(p2p.AccessConfig{Region: "c", Foreign: s.Voters, Logger: quiet()})
-				if err != nil {
-					t.Fatal(err)
-				}
+				access := p2p.NewAccess(p2p.AccessConfig{Region: "c", Foreign: s.Voters, Logger: quiet()})
 				if !access.Place(id).Of("a") || !slices.Contains(access.ForeignVoters("a"), id) {
 					t.Errorf("named by %v in this order, after %d restarts a's voter counts for %v; known voters of a: %d", order, restart, access.Place(id).Regions, len(access.ForeignVoters("a")))
 				}
@@ -89,19 +80,14 @@ func TestVotersOfTheLedgerCount(t *testing.T) {
 		o := presentOrigin(t, fed).grow(3)
 		n.add("a1", serves(o.server()))
 		s := startCopies(t, newDisks(fed), told, n, map[string][]peer.ID{"a": {"a1"}})
-		access, err := p2p.NewAccess(p2p.AccessConfig{Region: "b", Foreign: s.Voters, Logger: quiet()})
-		if err == nil {
-			err = access.SetDocument(fed.Document)
-		}
+		access := p2p.NewAccess(p2p.AccessConfig{Region: "b", Foreign: s.Voters, Logger: quiet()})
+		err := access.SetDocument(fed.Document)
 		if err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		added := testfed.Key("a-4")
-		id, err := p2p.PeerID(added.Public())
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := p2p.PeerID(added.Public())
 		if len(s.Voters()) != 3 || access.Role(id) != p2p.Stranger {
 			t.Fatalf("before: %v", s.Voters())
 		}

@@ -159,10 +159,7 @@ type KeySender struct {
 func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
-	to, err := p2p.PeerID(node)
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrKeysRefused, err)
-	}
+	to := p2p.PeerID(node)
 	keys, err := k.Keys()
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrKeysRefused, err)
@@ -255,12 +252,8 @@ func ServeKeys(h host.Host, a *p2p.Access, cfg KeysConfig) (*p2p.Server, error) 
 		return nil, fmt.Errorf("keys: %w", err)
 	}
 	t := &keyTaker{cfg: cfg, access: a, self: self}
-	s, err := p2p.Serve(h, a, p2p.ProtocolKeys, p2p.Limits{RequestBytesMax: keysRequestBytesMax, ResponseBytesMax: keysResponseBytesMax,
-		ConcurrentMax: 8, PerPeerMax: 2, Timeout: keysTimeout, PerPeerPerSecond: keysPerPeerPerSec, PerPeerBurst: keysPerPeerBurst}, t.handle)
-	if err != nil {
-		return nil, fmt.Errorf("keys: %w", err)
-	}
-	return s, nil
+	return p2p.Serve(h, a, p2p.ProtocolKeys, p2p.Limits{RequestBytesMax: keysRequestBytesMax, ResponseBytesMax: keysResponseBytesMax,
+		ConcurrentMax: 8, PerPeerMax: 2, Timeout: keysTimeout, PerPeerPerSecond: keysPerPeerPerSec, PerPeerBurst: keysPerPeerBurst}, t.handle), nil
 }
 
 func (t *keyTaker) handle(ctx context.Context, from peer.ID, request *keysRequest) (*keysResponse, error) {

@@ -101,14 +101,9 @@ func newKeyCast(t testing.TB) *keyCast {
 	k := &keyCast{fed: testfed.New(2, 1, testfed.Open), node: testfed.Key("new-node")}
 	k.state, k.op = newMachine(t, k.fed), k.fed.Operator("a", startMillis)
 	k.entry = k.state.submit(t, k.op.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterAdd, k.node.Public(), "a-2"), ""))
-	id, err := p2p.PeerID(k.fed.Nodes["a"][0].Public())
-	if err != nil {
-		t.Fatal(err)
-	}
+	id := p2p.PeerID(k.fed.Nodes["a"][0].Public())
 	k.sender = id
-	if k.access, err = p2p.NewAccess(p2p.AccessConfig{Region: "a"}); err != nil {
-		t.Fatal(err)
-	}
+	k.access = p2p.NewAccess(p2p.AccessConfig{Region: "a"})
 	if err := k.access.SetDocument(k.fed.Document); err != nil {
 		t.Fatal(err)
 	}

@@ -1,7 +1,6 @@
 package link
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -34,16 +33,13 @@ type wanted struct {
 	id   raft.ServerID
 }
 
-func wantedVoters(voters []fsm.Voter) ([]wanted, error) {
+func wantedVoters(voters []fsm.Voter) []wanted {
 	ws := make([]wanted, len(voters))
 	for i, v := range voters {
-		id, err := p2p.PeerID(v.NodeKey)
-		if err != nil {
-			return nil, fmt.Errorf("voter %q: %w", v.Name, err)
-		}
+		id := p2p.PeerID(v.NodeKey)
 		ws[i] = wanted{v, id, raft.ServerID(id.String())}
 	}
-	return ws, nil
+	return ws
 }
 
 // plan returns the steps from Raft's configuration to the wanted voters, in the order to try them. Removals come before additions: a

@@ -58,8 +58,7 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 	quiet := slog.New(slog.DiscardHandler)
 	var founders []raft.ServerID
 	for _, v := range net.Fed.Document.Regions[0].Voters {
-		id, err := p2p.PeerID(v.NodeKey)
-		fail(err)
+		id := p2p.PeerID(v.NodeKey)
 		founders = append(founders, raft.ServerID(id.String()))
 	}
 	l.asker = &Asker{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *Status) {}}
@@ -86,9 +85,8 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 	keys := KeySender{Host: n.Host, Region: "a", Read: LinearizableReader(l.region), Keys: keysOf(net.Fed, "a"), Configuration: l.region.Configuration}
 	l.voters = NewVoters(VotersConfig{Region: l.region, Read: LinearizableReader(l.region), Stale: l.stale, Ask: l.asker.Status,
 		SendKeys: keys.SendKeys, Learn: func(peer.ID, []string) {}, Logger: quiet, every: 100 * time.Millisecond, retryMin: 200 * time.Millisecond})
-	l.queue, err = submit.New(submit.Config{Host: n.Host, Access: n.Access, Region: func() submit.Region { return l.region }, Voters: net.VoterIDs,
+	l.queue = submit.New(submit.Config{Host: n.Host, Access: n.Access, Region: func() submit.Region { return l.region }, Voters: net.VoterIDs,
 		Committed: func(int, time.Duration) {}, Overloaded: func(int) {}})
-	fail(err)
 	l.closers = []func() error{l.queue.Close, l.voters.Close, l.region.Close, l.seals.Close, l.withheld.Close, n.Host.Close}
 	t.Cleanup(l.close)
 	return l
@@ -144,7 +142,7 @@ func (l *liveNode) start(raft func() error) error {
 // staleReader reads what the node has applied. It works without a leader.
 func staleReader(r *region.Region) Reader {
 	return func(_ context.Context, fn func(StateView) error) error {
-		return r.ReadStale(func(sm region.StateMachine) error { return lend(sm, fn) })
+		return r.ReadStale(func(sm region.StateMachine) error { return fsm.WithView(sm, func(v *fsm.View) error { return fn(v) }) })
 	}
 }
 
@@ -335,7 +333,7 @@ func TestRegionWithEverything(t *testing.T) {
 	nodes[1].submit("transfer", operator.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterTransfer, target, ""), "").Canonical())
 	check.Eventually(t, 20*time.Second, "the new voter leads", nodes[3].region.IsLeader)
 	nodes[1].submit("after the transfer", open())
-	if p, err := nodes[3].voters.Progress(t.Context()); err != nil || !p.Settled || len(p.Nodes) != 3 {
-		t.Errorf("%+v, %v", p, err)
+	if got := RaftVoters(nodes[3].region.Configuration()); len(got) != 3 {
+		t.Errorf("the new voter knows the voters %v, want three", got)
 	}
 }

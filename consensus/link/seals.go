@@ -17,9 +17,7 @@ import (
 )
 
 const (
-	sealsKept      = 64 // newest seals that are compared
-	sealAskersMax  = 16 // concurrent requests
-	sealRepliesMax = 2 * sealAskersMax
+	sealsKept = 64 // newest seals that are compared
 
 	sealRetryMin = 10 * time.Millisecond // before a voter without the newest seal is asked again; doubled each time
 	sealRetryMax = 2 * time.Second
@@ -27,12 +25,11 @@ const (
 
 // Divergence means that a majority of the voters computed another seal than this replica, which must stop.
 type Divergence struct {
-	Number    int64 // of the seal
-	Own       SealSum
-	Majority  SealSum
-	With      []peer.ID // voters of the majority
-	OfVoters  int       // number of voters
-	Confirmed int       // length of With, always more than half of OfVoters
+	Number   int64 // of the seal
+	Own      SealSum
+	Majority SealSum
+	With     []peer.ID // voters of the majority
+	OfVoters int       // number of voters; With has more than half of them
 }
 
 func (d *Divergence) Error() string {
@@ -42,7 +39,7 @@ func (d *Divergence) Error() string {
 	}
 	return fmt.Sprintf("this replica differs from its region: seal %d covers %d entries here and its body has SHA-256 %x; "+
 		"%d of %d voters (%s) have %d entries and %x. Keep this home for examination, run `bizra fsck` on it, and replace the voter with `bizra voter replace`",
-		d.Number, d.Own.Size, d.Own.Body, d.Confirmed, d.OfVoters, strings.Join(names, ", "), d.Majority.Size, d.Majority.Body)
+		d.Number, d.Own.Size, d.Own.Body, len(d.With), d.OfVoters, strings.Join(names, ", "), d.Majority.Size, d.Majority.Body)
 }
 
 // SealsConfig configures [Seals].
@@ -92,7 +89,7 @@ type sealReply struct {
 
 // NewSeals starts to compare. Close ends it.
 func NewSeals(cfg SealsConfig) *Seals {
-	s := &Seals{cfg: cfg, wake: make(chan struct{}, 1), replies: make(chan sealReply, sealRepliesMax), reports: make(map[int64]map[peer.ID]SealSum),
+	s := &Seals{cfg: cfg, wake: make(chan struct{}, 1), replies: make(chan sealReply), reports: make(map[int64]map[peer.ID]SealSum),
 		own: make(map[int64]SealSum), newest: -1, peers: make(map[peer.ID]*sealPeer), warned: -1}
 	s.agreed.Store(-1)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -199,17 +196,7 @@ func (s *Seals) requestAll(now time.Time) time.Duration {
 	}
 	wait := sealRetryMax
 	voters := s.cfg.Voters()
-	for p := range s.peers {
-		if !slices.Contains(voters, p) {
-			delete(s.peers, p)
-		}
-	}
-	asking := 0
-	for _, p := range s.peers {
-		if p.asking {
-			asking++
-		}
-	}
+	maps.DeleteFunc(s.peers, func(p peer.ID, _ *sealPeer) bool { return !slices.Contains(voters, p) })
 	for _, id := range voters {
 		if id == s.cfg.Self {
 			continue
@@ -224,9 +211,8 @@ func (s *Seals) requestAll(now time.Time) time.Duration {
 		case p.asking || reported:
 		case now.Before(p.next):
 			wait = min(wait, p.next.Sub(now))
-		case asking < sealAskersMax:
+		default:
 			p.asking = true
-			asking++
 			s.request(id)
 		}
 	}
@@ -262,7 +248,7 @@ func (s *Seals) compare() *Divergence {
 				s.cfg.Logger.Error("the voters disagree about a seal without a majority; it won't be signed", "seal", n)
 			}
 		case majority != s.own[n]:
-			return &Divergence{Number: n, Own: s.own[n], Majority: majority, With: with, OfVoters: len(voters), Confirmed: len(with)}
+			return &Divergence{Number: n, Own: s.own[n], Majority: majority, With: with, OfVoters: len(voters)}
 		case slices.Contains(with, s.cfg.Self):
 			s.agreed.Store(n)
 			s.cfg.OnAgreed(n)
@@ -291,7 +277,7 @@ func (s *Seals) count(n int64, voters []peer.ID) (most SealSum, with []peer.ID, 
 
 // Withheld requests withheld seals from a node.
 func (a *Asker) Withheld(ctx context.Context, p peer.ID, numbers []int64) ([]SealSum, error) {
-	s, err := a.put(ctx, p, &statusRequest{Withheld: numbers})
+	s, err := a.request(ctx, p, &statusRequest{Withheld: numbers})
 	if err != nil {
 		return nil, err
 	}

@@ -206,7 +206,7 @@ func TestSealsStopWhoDiffers(t *testing.T) {
 				}
 				return
 			}
-			if d == nil || d.Number != 1 || d.Own != sumOf(1, r.all[2].made[1]) || d.Majority != sumOf(1, r.all[0].made[1]) || d.Confirmed != 2 {
+			if d == nil || d.Number != 1 || d.Own != sumOf(1, r.all[2].made[1]) || d.Majority != sumOf(1, r.all[0].made[1]) || len(d.With) != 2 {
 				t.Fatalf("%+v", d)
 			}
 			for _, want := range []string{"seal 1", "20 entries", fmt.Sprintf("%x", d.Own.Body), fmt.Sprintf("%x", d.Majority.Body), r.all[0].id.String(), "voter replace"} {

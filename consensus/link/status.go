@@ -96,7 +96,7 @@ func ServeStatus(h host.Host, a *p2p.Access, cfg StatusConfig) (*p2p.Server, err
 	if len(cfg.Version) > statusTextBytesMax {
 		return nil, fmt.Errorf("status: Version has %d bytes, at most %d", len(cfg.Version), statusTextBytesMax)
 	}
-	s, err := p2p.Serve(h, a, p2p.ProtocolStatus, p2p.Limits{RequestBytesMax: statusRequestBytesMax, ResponseBytesMax: statusResponseBytesMax,
+	return p2p.Serve(h, a, p2p.ProtocolStatus, p2p.Limits{RequestBytesMax: statusRequestBytesMax, ResponseBytesMax: statusResponseBytesMax,
 		Timeout: statusTimeout, PerPeerPerSecond: statusPerPeerPerSec, PerPeerBurst: statusPerPeerBurst},
 		func(ctx context.Context, from peer.ID, request *statusRequest) (*Status, error) {
 			s, err := cfg.status(ctx, request)
@@ -110,11 +110,7 @@ func ServeStatus(h host.Host, a *p2p.Access, cfg StatusConfig) (*p2p.Server, err
 				}
 			}
 			return s, err
-		})
-	if err != nil {
-		return nil, fmt.Errorf("status: %w", err)
-	}
-	return s, nil
+		}), nil
 }
 
 func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*Status, error) {
@@ -172,14 +168,14 @@ type Asker struct {
 
 // Status requests a node's status with the given seals, at most [SealsAskedMax].
 func (a *Asker) Status(ctx context.Context, p peer.ID, seals ...int64) (*Status, error) {
-	return a.put(ctx, p, &statusRequest{Seals: seals})
+	return a.request(ctx, p, &statusRequest{Seals: seals})
 }
 
 // Reached asks a node to connect to this one anew.
 func (a *Asker) Reached(ctx context.Context, p peer.ID) (Reached, error) {
-	s, err := a.put(ctx, p, &statusRequest{Reach: true})
+	s, err := a.request(ctx, p, &statusRequest{Reach: true})
 	if err == nil && s.Reached == nil {
-		err = fmt.Errorf("%v runs a version of bizra that does not try", p)
+		err = fmt.Errorf("%v runs a version of bizra that cannot test connections", p)
 	}
 	if err != nil {
 		return Reached{}, err
@@ -187,7 +183,7 @@ func (a *Asker) Reached(ctx context.Context, p peer.ID) (Reached, error) {
 	return *s.Reached, nil
 }
 
-func (a *Asker) put(ctx context.Context, p peer.ID, question *statusRequest) (*Status, error) {
+func (a *Asker) request(ctx context.Context, p peer.ID, question *statusRequest) (*Status, error) {
 	timeout := cmp.Or(a.Timeout, askTimeout)
 	if question.Reach {
 		timeout = statusTimeout

@@ -2,8 +2,6 @@ package link
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -45,16 +43,10 @@ type Reader func(ctx context.Context, fn func(StateView) error) error
 // LinearizableReader reads with [region.Region.Read], on the leader.
 func LinearizableReader(r *region.Region) Reader {
 	return func(ctx context.Context, fn func(StateView) error) error {
-		return r.Read(ctx, func(sm region.StateMachine) error { return lend(sm, fn) })
+		return r.Read(ctx, func(sm region.StateMachine) error {
+			return fsm.WithView(sm, func(v *fsm.View) error { return fn(v) })
+		})
 	}
-}
-
-func lend(sm region.StateMachine, fn func(StateView) error) error {
-	v, err := sm.View()
-	if err != nil {
-		return fmt.Errorf("read the state: %w", err)
-	}
-	return errors.Join(fn(v), v.Close())
 }
 
 // RaftVoters returns the voters of a Raft configuration.

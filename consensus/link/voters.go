@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -51,7 +52,7 @@ type VotersConfig struct {
 	Region Membership
 	// Read is linearizable. Stale reads what this node has applied.
 	Read, Stale Reader
-	// Ask requests a node's status, see [Asker.Status].
+	// Ask requests a node's status with a time limit, see [Asker.Status].
 	Ask func(ctx context.Context, p peer.ID, seals ...int64) (*Status, error)
 	// SendKeys sends a node the region's keys and starts its Raft, see [KeySender.SendKeys].
 	SendKeys func(ctx context.Context, node federation.Key) error
@@ -72,10 +73,10 @@ type Voters struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // run
 
-	mu           sync.Mutex // guards the fields below
-	attempts     map[raft.ServerID]*attempt
-	transfer     *transfer // of leadership, requested by an operator; or nil
-	lastTransfer string    // result of the last one
+	transfer atomic.Pointer[transfer] // of leadership, requested by an operator; or nil
+
+	mu       sync.Mutex // guards attempts
+	attempts map[raft.ServerID]attempt
 }
 
 type attempt struct {
@@ -83,7 +84,6 @@ type attempt struct {
 	failures int
 	next     time.Time // earliest next attempt
 	detail   string
-	applied  uint64 // Raft index of a node that is catching up
 }
 
 type transfer struct {
@@ -95,7 +95,7 @@ type transfer struct {
 // NewVoters starts the loop. Close ends it.
 func NewVoters(cfg VotersConfig) *Voters {
 	cfg.every, cfg.retryMin = cmp.Or(cfg.every, time.Second), cmp.Or(cfg.retryMin, time.Second)
-	v := &Voters{cfg: cfg, self: cfg.Region.ID(), wake: make(chan struct{}, 1), attempts: make(map[raft.ServerID]*attempt)}
+	v := &Voters{cfg: cfg, self: cfg.Region.ID(), wake: make(chan struct{}, 1), attempts: make(map[raft.ServerID]attempt)}
 	v.ctx, v.cancel = context.WithCancel(context.Background())
 	v.wg.Go(v.run)
 	return v
@@ -114,14 +114,17 @@ func (v *Voters) Changed() { periodic.Wake(v.wake) }
 // Transfer must be called when an operator requests that a node becomes leader ([fsm.Result.Transfer]). Only the leader acts, and it gives
 // up after a few attempts. Transfer does not block.
 func (v *Voters) Transfer(node [32]byte) {
-	id, err := p2p.PeerID(node)
-	if err != nil || !v.cfg.Region.IsLeader() {
-		return
+	if to := raft.ServerID(p2p.PeerID(node).String()); to != v.self && v.cfg.Region.IsLeader() {
+		v.transfer.Store(&transfer{to: to})
+		v.Changed()
 	}
+}
+
+// Obstacle returns why the last attempt to add, promote or remove a node failed, or "". Only the leader makes attempts.
+func (v *Voters) Obstacle(id raft.ServerID) string {
 	v.mu.Lock()
-	v.transfer = &transfer{to: raft.ServerID(id.String())}
-	v.mu.Unlock()
-	v.Changed()
+	defer v.mu.Unlock()
+	return v.attempts[id].detail
 }
 
 func (v *Voters) run() {
@@ -187,10 +190,7 @@ func (v *Voters) read(ctx context.Context, read Reader) (ws []wanted, err error)
 	defer cancel()
 	err = read(ctx, func(s StateView) error {
 		voters, err := s.Voters()
-		if err != nil {
-			return err
-		}
-		ws, err = wantedVoters(voters)
+		ws = wantedVoters(voters)
 		return err
 	})
 	return ws, err
@@ -198,16 +198,18 @@ func (v *Voters) read(ctx context.Context, read Reader) (ws []wanted, err error)
 
 // try takes a step unless it failed recently, and reports whether it succeeded.
 func (v *Voters) try(c change, ws []wanted, config []raft.Server) bool {
-	n := v.attemptOf(c)
 	v.mu.Lock()
-	due := !time.Now().Before(n.next)
+	n := v.attempts[c.id]
 	v.mu.Unlock()
-	if !due {
+	if n.op != c.op {
+		n = attempt{op: c.op}
+	}
+	if time.Now().Before(n.next) {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(v.ctx, changeTimeout)
 	defer cancel()
-	err := v.do(ctx, c, ws, config, n)
+	err := v.do(ctx, c, ws, config)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if err == nil {
@@ -217,18 +219,17 @@ func (v *Voters) try(c change, ws []wanted, config []raft.Server) bool {
 	}
 	n.detail = err.Error()
 	if errors.Is(err, ErrNotCaughtUp) {
-		n.failures = 0
-		n.next = time.Now().Add(v.cfg.every / 2)
-		return false
+		n.failures, n.next = 0, time.Now().Add(v.cfg.every/2)
+	} else {
+		n.failures++
+		n.next = time.Now().Add(periodic.Backoff(v.cfg.retryMin, changeRetryMax, n.failures))
+		v.cfg.Logger.Warn("voters not changed yet", "step", string(c.op), "node", string(c.id), "failures", n.failures, "error", err)
 	}
-	pause := v.cfg.retryMin << min(n.failures, 16)
-	n.failures++
-	n.next = time.Now().Add(min(pause, changeRetryMax))
-	v.cfg.Logger.Warn("voters not changed yet", "step", string(c.op), "node", string(c.id), "failures", n.failures, "error", err)
+	v.attempts[c.id] = n
 	return false
 }
 
-func (v *Voters) do(ctx context.Context, c change, ws []wanted, config []raft.Server, n *attempt) error {
+func (v *Voters) do(ctx context.Context, c change, ws []wanted, config []raft.Server) error {
 	switch c.op {
 	case opRemove:
 		if err := v.safe(ctx, votersAfter(config, c.id, "")); err != nil {
@@ -238,7 +239,7 @@ func (v *Voters) do(ctx context.Context, c change, ws []wanted, config []raft.Se
 	case opTransfer:
 		return v.stepDown(ctx, successors(ws, config, v.self))
 	case opPromote:
-		if err := v.caughtUp(ctx, c.wanted, n); err != nil {
+		if err := v.caughtUp(ctx, c.wanted); err != nil {
 			return err
 		}
 		if err := v.safe(ctx, votersAfter(config, "", c.id)); err != nil {
@@ -270,8 +271,8 @@ func (v *Voters) stepDown(ctx context.Context, to []raft.ServerID) error {
 
 // caughtUp asks a new voter for its progress. If its Raft is not running, it gets the keys again: it may have lost them or failed to
 // start.
-func (v *Voters) caughtUp(ctx context.Context, w wanted, n *attempt) error {
-	s, err := v.ask(ctx, w.peer)
+func (v *Voters) caughtUp(ctx context.Context, w wanted) error {
+	s, err := v.cfg.Ask(ctx, w.peer)
 	if err != nil {
 		return err
 	}
@@ -282,41 +283,32 @@ func (v *Voters) caughtUp(ctx context.Context, w wanted, n *attempt) error {
 		return fmt.Errorf("%w: its Raft is starting", ErrNotCaughtUp)
 	}
 	own := v.cfg.Region.Status().AppliedIndex
-	v.mu.Lock()
-	n.applied = s.AppliedIndex
-	v.mu.Unlock()
 	if s.AppliedIndex+CaughtUpEntries < own || s.AppliedIndex == 0 {
 		return fmt.Errorf("%w: it is at Raft index %d of %d", ErrNotCaughtUp, s.AppliedIndex, own)
 	}
 	return nil
 }
 
-func (v *Voters) ask(ctx context.Context, p peer.ID) (*Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	return v.cfg.Ask(ctx, p)
-}
-
 // safe returns an error unless a majority of the future voters responds. Raft would accept the change anyway, could not commit it, and
 // would be stuck.
 func (v *Voters) safe(ctx context.Context, ids []raft.ServerID) error {
-	answers := make(chan bool, len(ids))
+	var count atomic.Int64
+	var asking sync.WaitGroup
 	for _, id := range ids {
-		go func() { answers <- v.alive(ctx, id) }()
+		asking.Go(func() {
+			if v.alive(ctx, id) {
+				count.Add(1)
+			}
+		})
 	}
-	alive := 0
-	for range ids {
-		if <-answers {
-			alive++
-		}
-	}
-	if alive <= len(ids)/2 {
+	asking.Wait()
+	if alive := int(count.Load()); alive <= len(ids)/2 {
 		return fmt.Errorf("too few voters respond to commit entries after this change: %d of %d", alive, len(ids))
 	}
 	return nil
 }
 
-// alive reports within askTimeout whether a voter's Raft is running.
+// alive reports whether a voter's Raft is running.
 func (v *Voters) alive(ctx context.Context, id raft.ServerID) bool {
 	if id == v.self {
 		return true
@@ -325,25 +317,14 @@ func (v *Voters) alive(ctx context.Context, id raft.ServerID) bool {
 	if err != nil {
 		return false
 	}
-	s, err := v.ask(ctx, p)
+	s, err := v.cfg.Ask(ctx, p)
 	return err == nil && s.Role != "" && s.Role != raft.Shutdown.String()
-}
-
-func (v *Voters) attemptOf(c change) *attempt {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	n := v.attempts[c.id]
-	if n == nil || n.op != c.op {
-		n = &attempt{op: c.op}
-		v.attempts[c.id] = n
-	}
-	return n
 }
 
 func (v *Voters) forgetDone(changes []change) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	maps.DeleteFunc(v.attempts, func(id raft.ServerID, _ *attempt) bool {
+	maps.DeleteFunc(v.attempts, func(id raft.ServerID, _ attempt) bool {
 		return !slices.ContainsFunc(changes, func(c change) bool { return c.id == id })
 	})
 }
@@ -352,44 +333,27 @@ func (v *Voters) resign() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	clear(v.attempts)
-	v.transfer = nil
+	v.transfer.Store(nil)
 }
 
 // transferDue tries the leadership transfer that an operator requested. It reports whether the transfer is still pending.
 func (v *Voters) transferDue() bool {
-	v.mu.Lock()
-	t := v.transfer
-	v.mu.Unlock()
-	switch {
-	case t == nil:
+	t := v.transfer.Load()
+	if t == nil {
 		return false
-	case t.to == v.self:
-		v.endTransfer(t, "this node is already the leader")
-		return false
-	case time.Now().Before(t.next):
+	}
+	if time.Now().Before(t.next) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(v.ctx, changeTimeout)
 	defer cancel()
-	err := v.cfg.Region.LeadershipTransfer(ctx, t.to)
-	if err == nil {
-		v.endTransfer(t, "leadership was transferred to "+string(t.to))
-		return false
-	}
-	if t.tries++; t.tries >= transferTriesMax {
-		v.endTransfer(t, err.Error())
+	if err := v.cfg.Region.LeadershipTransfer(ctx, t.to); err != nil {
+		if t.tries++; t.tries < transferTriesMax {
+			t.next = time.Now().Add(v.cfg.retryMin)
+			return true
+		}
 		v.cfg.Logger.Warn("leadership transfer failed", "to", string(t.to), "error", err)
-		return false
 	}
-	t.next = time.Now().Add(v.cfg.retryMin)
-	return true
-}
-
-func (v *Voters) endTransfer(t *transfer, how string) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.lastTransfer = how
-	if v.transfer == t {
-		v.transfer = nil
-	}
+	v.transfer.CompareAndSwap(t, nil)
+	return false
 }

@@ -45,10 +45,7 @@ type raftCluster struct {
 func newRaftCluster(names ...string) *raftCluster {
 	c := &raftCluster{ids: map[string]raft.ServerID{}, down: map[raft.ServerID]bool{}, applied: map[raft.ServerID]uint64{}, keys: map[raft.ServerID]int{}}
 	for _, name := range allNames() {
-		p, err := p2p.PeerID(voterNamed(name).NodeKey)
-		if err != nil {
-			panic(err)
-		}
+		p := p2p.PeerID(voterNamed(name).NodeKey)
 		c.ids[name] = raft.ServerID(p.String())
 	}
 	for _, name := range names {
@@ -241,10 +238,7 @@ func (s seat) ask(ctx context.Context, p peer.ID, _ ...int64) (*Status, error) {
 }
 
 func (s seat) give(_ context.Context, node federation.Key) error {
-	p, err := p2p.PeerID(node)
-	if err != nil {
-		return err
-	}
+	p := p2p.PeerID(node)
 	id := raft.ServerID(p.String())
 	s.mu.Lock()
 	defer s.mu.Unlock()

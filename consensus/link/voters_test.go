@@ -91,18 +91,13 @@ func TestVotersWaitUntilCaughtUp(t *testing.T) {
 				t.Fatalf("at %d of 5000: %s", applied, c.voters())
 			}
 		}
-		p, err := loops["A"].Progress(t.Context())
-		if err != nil || p.Settled || !p.Leading {
-			t.Fatalf("%+v, %v", p, err)
-		}
-		i := slices.IndexFunc(p.Nodes, func(n VoterProgress) bool { return n.Name == "D" })
-		if n := p.Nodes[i]; n.Stage != StageCatchingUp || n.AppliedIndex != 5000-CaughtUpEntries-1 || !strings.Contains(n.Detail, "3999 of 5000") {
-			t.Errorf("%+v", n)
+		if got := loops["A"].Obstacle(c.id("D")); !strings.Contains(got, "3999 of 5000") {
+			t.Errorf("the obstacle is %q, want that D is at 3999 of 5000", got)
 		}
 		c.set(func() { c.applied[c.id("D")] = 5000 - CaughtUpEntries })
 		c.after(t.Context(), 10*time.Second)
-		if p, _ = loops["A"].Progress(t.Context()); c.voters() != "A B C D" || !p.Settled {
-			t.Errorf("%s, %+v", c.voters(), p)
+		if got := loops["A"].Obstacle(c.id("D")); c.voters() != "A B C D" || got != "" {
+			t.Errorf("voters %s and obstacle %q, want four voters and no obstacle", c.voters(), got)
 		}
 	})
 }
@@ -159,10 +154,11 @@ func TestVotersBackOff(t *testing.T) {
 		if c.voters() != "A B C E" {
 			t.Fatalf("%s", c.voters())
 		}
-		p, _ := loops["A"].Progress(t.Context())
-		i := slices.IndexFunc(p.Nodes, func(n VoterProgress) bool { return n.Name == "D" })
-		if n := p.Nodes[i]; n.Stage != StageToAdd || n.Failures < 5 || n.Failures > 20 || !strings.Contains(n.Detail, "not reached") {
-			t.Errorf("%+v", n)
+		loops["A"].mu.Lock()
+		n := loops["A"].attempts[c.id("D")]
+		loops["A"].mu.Unlock()
+		if n.op != opAdd || n.failures < 5 || n.failures > 20 || !strings.Contains(n.detail, "not reached") {
+			t.Errorf("the attempt is %+v, want 5 to 20 failures to reach D", n)
 		}
 		c.set(func() { c.down[c.id("D")] = false; c.applied[c.id("D")] = 5000 })
 		c.after(t.Context(), time.Minute)
@@ -181,13 +177,8 @@ func TestVotersReportEveryFailedSuccessor(t *testing.T) {
 		loops := c.run(t, "A")
 		defer end(loops)
 		c.after(t.Context(), time.Minute)
-		p, err := loops["A"].Progress(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		i := slices.IndexFunc(p.Nodes, func(n VoterProgress) bool { return n.Stage == StageToRemove })
-		if i < 0 || p.Nodes[i].Detail != "B is too far behind\nC is too far behind" {
-			t.Errorf("%+v", p.Nodes)
+		if got := loops["A"].Obstacle(c.id("A")); got != "B is too far behind\nC is too far behind" {
+			t.Errorf("the obstacle is %q, want that B and C are too far behind", got)
 		}
 	})
 }
@@ -213,12 +204,11 @@ func TestVotersTransfer(t *testing.T) {
 		err   error
 		lead  string
 		tries int
-		how   string
 	}{
-		"to a voter":     {to: "B", lead: "B", tries: 1, how: "transferred"},
-		"to itself":      {to: "A", lead: "A", how: "already"},
-		"that fails":     {to: "B", err: errors.New("no luck"), lead: "A", tries: transferTriesMax, how: "no luck"},
-		"to one stopped": {to: "C", lead: "A", tries: transferTriesMax, how: "does not answer"},
+		"to a voter":     {to: "B", lead: "B", tries: 1},
+		"to itself":      {to: "A", lead: "A"},
+		"that fails":     {to: "B", err: errors.New("no luck"), lead: "A", tries: transferTriesMax},
+		"to one stopped": {to: "C", lead: "A", tries: transferTriesMax},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -236,9 +226,8 @@ func TestVotersTransfer(t *testing.T) {
 				}
 				loops["A"].Transfer(node)
 				c.after(t.Context(), time.Minute)
-				p, err := loops["A"].Progress(t.Context())
-				if c.leader != c.id(test.lead) || tries != test.tries || err != nil || !strings.Contains(p.Transfer, test.how) {
-					t.Errorf("%s leads after %d tries; %q, %v", c.name(c.leader), tries, p.Transfer, err)
+				if c.leader != c.id(test.lead) || tries != test.tries {
+					t.Errorf("%s leads after %d tries, want %s after %d", c.name(c.leader), tries, test.lead, test.tries)
 				}
 			})
 		})
@@ -323,10 +312,7 @@ var _ Membership = (*region.Region)(nil)
 func TestPlanKeepsTheLastVoter(t *testing.T) {
 	c := newRaftCluster("A")
 	c.wished("B")
-	ws, err := wantedVoters(c.wish)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ws := wantedVoters(c.wish)
 	steps := func() (text []string) {
 		for _, s := range plan(ws, c.config, c.id("A")) {
 			text = append(text, string(s.op)+" "+c.name(s.id))

@@ -77,7 +77,7 @@ func (n *cutNetwork) Open(ctx context.Context, to raft.ServerID) (net.Conn, erro
 	return n.gate(to, c), nil
 }
 
-func (n *cutNetwork) Serve(handle func(raft.ServerID, net.Conn)) (func(), error) {
+func (n *cutNetwork) Serve(handle func(raft.ServerID, net.Conn)) func() {
 	return n.Network.Serve(func(from raft.ServerID, c net.Conn) { handle(from, n.gate(from, c)) })
 }
 

@@ -257,19 +257,11 @@ func (r *Region) founders() raft.Configuration {
 // awaitFounders waits until every other founding voter has reached a phase. During founding, it returns an error if
 // one of them already has commands.
 func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
-	waiting := make(map[raft.ServerID]bool)
-	for _, id := range r.cfg.Founders {
-		if id != r.id {
-			waiting[id] = true
-		}
-	}
+	waiting := slices.DeleteFunc(slices.Clone(r.cfg.Founders), func(id raft.ServerID) bool { return id == r.id })
 	ticker := time.NewTicker(r.cfg.PhaseInterval)
 	defer ticker.Stop()
 	for {
-		for _, id := range r.cfg.Founders {
-			if !waiting[id] {
-				continue
-			}
+		for _, id := range slices.Clone(waiting) {
 			peer, err := r.ask(ctx, id, r.cfg.RPCTimeout)
 			switch {
 			case err != nil:
@@ -278,7 +270,7 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 				return fmt.Errorf("%w: voter %s has proofs in its log, and this home has none. If its disk was lost, replace the voter with `bizra voter replace`",
 					errPastFounding, id)
 			case peer.Phase >= least:
-				delete(waiting, id)
+				waiting = slices.DeleteFunc(waiting, func(other raft.ServerID) bool { return other == id })
 			}
 		}
 		if len(waiting) == 0 {

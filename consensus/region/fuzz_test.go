@@ -46,20 +46,15 @@ func FuzzAddedMark(f *testing.F) {
 func rpcStreams(f *testing.F, from raft.ServerID, send ...func(raft.Transport) error) (streams [][]byte) {
 	f.Helper()
 	net := newMemNet(0)
-	sender, err := newTestTransport(transportConfig{Network: &memNode{net, from}, Admit: func(raft.ServerID, any) error { return nil },
+	sender := newTestTransport(transportConfig{Network: &memNode{net, from}, Admit: func(raft.ServerID, any) error { return nil },
 		RPCTimeout: 20 * time.Millisecond, TransferTimeout: 20 * time.Millisecond})
-	if err != nil {
-		f.Fatal(err)
-	}
 	defer sender.Close()
 	for _, s := range send {
 		came := make(chan []byte, 1)
-		if _, err := (&memNode{net, "sink"}).Serve(func(_ raft.ServerID, c stdnet.Conn) {
+		(&memNode{net, "sink"}).Serve(func(_ raft.ServerID, c stdnet.Conn) {
 			b, _ := io.ReadAll(c) // until the sender stops waiting for an answer
 			came <- b
-		}); err != nil {
-			f.Fatal(err)
-		}
+		})
 		if err := s(sender); err == nil {
 			f.Fatal("an RPC was answered by nobody")
 		}
@@ -93,10 +88,7 @@ func FuzzRaftStream(f *testing.F) {
 	f.Add([]byte{0, 0xdd, 0xff, 0xff, 0xff, 0xff}) // an array with about four thousand million elements
 	f.Add([]byte{0x7f})
 	net := newMemNet(0)
-	trans, err := newTestTransport(transportConfig{Network: &memNode{net, "self"}, Admit: func(raft.ServerID, any) error { return nil }})
-	if err != nil {
-		f.Fatal(err)
-	}
+	trans := newTestTransport(transportConfig{Network: &memNode{net, "self"}, Admit: func(raft.ServerID, any) error { return nil }})
 	f.Cleanup(func() { _ = trans.Close() })
 	faults := make(chan string, 1)
 	go func() {

@@ -41,11 +41,8 @@ func (b besideTheMainThread) SetHeartbeatHandler(handle func(raft.RPC)) {
 func heartbeatOfTheNextTerm(t *testing.T, offered bool) {
 	n := newMemNet(time.Millisecond)
 	admit := func(raft.ServerID, any) error { return nil }
-	ours, err1 := newTestTransport(transportConfig{Network: &memNode{n, "a"}, Admit: admit})
-	other, err2 := newTestTransport(transportConfig{Network: &memNode{n, "b"}, Admit: admit})
-	if err := errors.Join(err1, err2); err != nil {
-		t.Fatal(err)
-	}
+	ours := newTestTransport(transportConfig{Network: &memNode{n, "a"}, Admit: admit})
+	other := newTestTransport(transportConfig{Network: &memNode{n, "b"}, Admit: admit})
 	var transport raft.Transport = ours
 	if offered {
 		transport = besideTheMainThread{ours}

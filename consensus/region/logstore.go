@@ -25,19 +25,20 @@ type watchedStore struct {
 	report  func(error)
 }
 
-func (w *watchedStore) guard(op string) func() {
-	return startWatchdog(w.limit, func() {
-		w.report(fmt.Errorf("log store: %s: %w for %v", op, errStalled, w.limit))
-	})
+// watched makes a call of the store. It reports a call that stalls, and an error after which the content of the disk is unknown.
+func watched[T any](w *watchedStore, op string, call func() (T, error)) (T, error) {
+	defer startWatchdog(w.limit, func() { w.report(fmt.Errorf("log store: %s: %w for %v", op, errStalled, w.limit)) })()
+	value, err := call()
+	if err != nil && !errors.Is(err, raft.ErrLogNotFound) && !isKeyNotFound(err) {
+		err = fmt.Errorf("log store: %s: %w", op, err)
+		w.report(err)
+	}
+	return value, err
 }
 
-// checked reports an error after which the content of the disk is unknown.
-func (w *watchedStore) checked(op string, err error) error {
-	if err == nil || errors.Is(err, raft.ErrLogNotFound) || isKeyNotFound(err) {
-		return err
-	}
-	err = fmt.Errorf("log store: %s: %w", op, err)
-	w.report(err)
+// do is [watched] for a call without a value.
+func (w *watchedStore) do(op string, call func() error) error {
+	_, err := watched(w, op, func() (struct{}, error) { return struct{}{}, call() })
 	return err
 }
 
@@ -45,57 +46,41 @@ func (w *watchedStore) checked(op string, err error) error {
 func isKeyNotFound(err error) bool { return err.Error() == "not found" }
 
 func (w *watchedStore) FirstIndex() (uint64, error) {
-	defer w.guard("first index")()
-	i, err := w.backing.FirstIndex()
-	return i, w.checked("first index", err)
+	return watched(w, "first index", w.backing.FirstIndex)
 }
 
 func (w *watchedStore) LastIndex() (uint64, error) {
-	defer w.guard("last index")()
-	i, err := w.backing.LastIndex()
-	return i, w.checked("last index", err)
+	return watched(w, "last index", w.backing.LastIndex)
 }
 
 func (w *watchedStore) GetLog(index uint64, log *raft.Log) error {
-	defer w.guard("read")()
-	return w.checked("read", w.backing.GetLog(index, log))
+	return w.do("read", func() error { return w.backing.GetLog(index, log) })
 }
 
 func (w *watchedStore) StoreLog(log *raft.Log) error { return w.StoreLogs([]*raft.Log{log}) }
 
 func (w *watchedStore) StoreLogs(logs []*raft.Log) error {
-	defer w.guard("append")()
-	return w.checked("append", w.backing.StoreLogs(logs))
+	return w.do("append", func() error { return w.backing.StoreLogs(logs) })
 }
 
 func (w *watchedStore) DeleteRange(first, last uint64) error {
-	defer w.guard("truncate")()
-	return w.checked("truncate", w.backing.DeleteRange(first, last))
+	return w.do("truncate", func() error { return w.backing.DeleteRange(first, last) })
 }
 
 func (w *watchedStore) Set(key, value []byte) error {
-	defer w.guard("write a vote")()
-	return w.checked("write a vote", w.backing.Set(key, value))
+	return w.do("write a vote", func() error { return w.backing.Set(key, value) })
 }
 
 func (w *watchedStore) Get(key []byte) ([]byte, error) {
-	defer w.guard("read a vote")()
-	v, err := w.backing.Get(key)
-	if err != nil {
-		return nil, w.checked("read a vote", err)
-	}
-	return v, nil
+	return watched(w, "read a vote", func() ([]byte, error) { return w.backing.Get(key) })
 }
 
 func (w *watchedStore) SetUint64(key []byte, value uint64) error {
-	defer w.guard("write the term")()
-	return w.checked("write the term", w.backing.SetUint64(key, value))
+	return w.do("write the term", func() error { return w.backing.SetUint64(key, value) })
 }
 
 func (w *watchedStore) GetUint64(key []byte) (uint64, error) {
-	defer w.guard("read the term")()
-	v, err := w.backing.GetUint64(key)
-	return v, w.checked("read the term", err)
+	return watched(w, "read the term", func() (uint64, error) { return w.backing.GetUint64(key) })
 }
 
 // logStore is the log that Raft uses. It adds three things to the watched store: a cache, writes that overlap with

@@ -117,7 +117,7 @@ func (m *memNode) Open(ctx context.Context, to raft.ServerID) (net.Conn, error) 
 	}
 }
 
-func (m *memNode) Serve(handle func(raft.ServerID, net.Conn)) (func(), error) {
+func (m *memNode) Serve(handle func(raft.ServerID, net.Conn)) func() {
 	m.net.mu.Lock()
 	defer m.net.mu.Unlock()
 	m.net.serving[m.id] = handle
@@ -125,7 +125,7 @@ func (m *memNode) Serve(handle func(raft.ServerID, net.Conn)) (func(), error) {
 		m.net.mu.Lock()
 		defer m.net.mu.Unlock()
 		delete(m.net.serving, m.id)
-	}, nil
+	}
 }
 
 // memPipe is one direction of a stream.

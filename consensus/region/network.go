@@ -21,7 +21,7 @@ type Network interface {
 	Open(ctx context.Context, to raft.ServerID) (net.Conn, error)
 	// Serve calls handle with each stream that a peer opens, until stop is called. handle owns the stream. stop waits
 	// until all streams are closed, so the caller must close them first.
-	Serve(handle func(from raft.ServerID, conn net.Conn)) (stop func(), err error)
+	Serve(handle func(from raft.ServerID, conn net.Conn)) (stop func())
 }
 
 // HostNetwork returns the Network of a libp2p host. It uses [p2p.ProtocolRaft], and only with peers that access
@@ -47,8 +47,8 @@ func (n *hostNetwork) Open(ctx context.Context, to raft.ServerID) (net.Conn, err
 	return p2p.NewConn(s), nil
 }
 
-func (n *hostNetwork) Serve(handle func(raft.ServerID, net.Conn)) (stop func(), err error) {
-	server, err := p2p.ServeStream(n.host, n.access, p2p.ProtocolRaft,
+func (n *hostNetwork) Serve(handle func(raft.ServerID, net.Conn)) (stop func()) {
+	server := p2p.ServeStream(n.host, n.access, p2p.ProtocolRaft,
 		p2p.Limits{ConcurrentMax: remotesMax * inboundStreamsMax, PerPeerMax: inboundStreamsMax},
 		func(ctx context.Context, from peer.ID, s network.Stream) error {
 			c := p2p.NewConn(s)
@@ -61,10 +61,7 @@ func (n *hostNetwork) Serve(handle func(raft.ServerID, net.Conn)) (stop func(), 
 				return nil
 			}
 		})
-	if err != nil {
-		return nil, err
-	}
-	return func() { _ = server.Close() }, nil // never fails
+	return func() { _ = server.Close() } // never fails
 }
 
 type peerAddr string

@@ -15,14 +15,8 @@ func TestPipelineEndsAfterAFailedAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet(time.Millisecond)
 		admit := func(raft.ServerID, any) error { return nil }
-		a, err := newTestTransport(transportConfig{Network: &memNode{n, "a"}, Admit: admit})
-		if err != nil {
-			t.Fatal(err)
-		}
-		b, err := newTestTransport(transportConfig{Network: &memNode{n, "b"}, Admit: admit})
-		if err != nil {
-			t.Fatal(err)
-		}
+		a := newTestTransport(transportConfig{Network: &memNode{n, "a"}, Admit: admit})
+		b := newTestTransport(transportConfig{Network: &memNode{n, "b"}, Admit: admit})
 		stop := make(chan struct{})
 		go func() {
 			for {
@@ -70,11 +64,8 @@ func TestPipelineRepeatsSeldom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet(time.Millisecond)
 		admit := func(raft.ServerID, any) error { return nil }
-		a, errA := newTestTransport(transportConfig{Network: &memNode{n, "a"}, Admit: admit})
-		b, errB := newTestTransport(transportConfig{Network: &memNode{n, "b"}, Admit: admit})
-		if err := errors.Join(errA, errB); err != nil {
-			t.Fatal(err)
-		}
+		a := newTestTransport(transportConfig{Network: &memNode{n, "a"}, Admit: admit})
+		b := newTestTransport(transportConfig{Network: &memNode{n, "b"}, Admit: admit})
 		p, err := a.AppendEntriesPipeline("b", "b")
 		if err != nil {
 			t.Fatal(err)

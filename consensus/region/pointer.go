@@ -112,6 +112,18 @@ func (p *pointer) meta(id string, size int64) *raft.SnapshotMeta {
 		ConfigurationIndex: p.ConfigurationIndex, Size: size}
 }
 
+// writePointer durably writes a pointer file.
+func (d *disk) writePointer(path string, p *pointer) error {
+	if err := p.validate(); err != nil {
+		return err
+	}
+	b, err := p.encode()
+	if err != nil {
+		return err
+	}
+	return d.write(path, b)
+}
+
 // readPointer reads a pointer file. It returns nil if there is none.
 func readPointer(path string) (*pointer, error) {
 	b, err := os.ReadFile(path) //nolint:gosec // the path is the home's own

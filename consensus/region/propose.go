@@ -83,20 +83,14 @@ func (r *Region) Attest(ctx context.Context, command []byte) (*fsm.Attested, err
 }
 
 // commitContext is commit, but it returns early if ctx ends. The outcome is then unknown.
-func (r *Region) commitContext(ctx context.Context, log raft.Log) (res *fsm.Result, err error) {
-	wait, done := r.submit(log), make(chan struct{})
-	var late *fsm.Result
-	var lateErr error
-	go func() { // counts as inFlight
-		defer close(done)
-		late, lateErr = wait()
-	}()
-	select {
-	case <-done:
-		return late, lateErr
-	case <-ctx.Done():
-		return nil, UnknownOutcome(context.Cause(ctx))
+func (r *Region) commitContext(ctx context.Context, log raft.Log) (*fsm.Result, error) {
+	wait := r.submit(log)
+	var res *fsm.Result
+	var err error
+	if ended := await(ctx, func() error { res, err = wait(); return nil }); ended != nil { // wait counts as inFlight
+		return nil, UnknownOutcome(ended)
 	}
+	return res, err
 }
 
 func (r *Region) commit(data []byte) (*fsm.Result, error) { return r.submit(raft.Log{Data: data})() }

@@ -360,10 +360,7 @@ func TestRealRegionRefusesOthers(t *testing.T) {
 		stranger.Peerstore().AddAddrs(n.host.ID(), n.host.Addrs(), time.Hour)
 		ids = append(ids, n.host.ID())
 	}
-	trans, err := newTestTransport(transportConfig{Network: HostNetwork(stranger, accessFor(t, ids...)), Admit: func(raft.ServerID, any) error { return nil }})
-	if err != nil {
-		t.Fatal(err)
-	}
+	trans := newTestTransport(transportConfig{Network: HostNetwork(stranger, accessFor(t, ids...)), Admit: func(raft.ServerID, any) error { return nil }})
 	defer trans.Close()
 	term := l.current().Status().Term
 	name := stranger.ID().String()

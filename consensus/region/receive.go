@@ -159,14 +159,7 @@ func (r *snapshotReceiver) point(applied uint64) error {
 		return err
 	}
 	r.pointer.Applied, r.pointer.StateBytes = min(applied, r.pointer.Index), size
-	if err := r.pointer.validate(); err != nil {
-		return err
-	}
-	b, err := r.pointer.encode()
-	if err != nil {
-		return err
-	}
-	return r.store.disk.write(dir+"."+pointerName, b)
+	return r.store.disk.writePointer(dir+"."+pointerName, &r.pointer)
 }
 
 func (r *snapshotReceiver) progress() {

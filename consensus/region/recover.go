@@ -180,12 +180,8 @@ func (r *Recovery) Install(applied uint64) error {
 	}
 	p := &pointer{Index: applied, Term: r.Term, ConfigurationIndex: applied, Applied: applied, StateBytes: size,
 		Configuration: raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: r.id, Address: raft.ServerAddress(r.id)}}}}
-	b, err := p.encode()
-	if err != nil {
-		return err
-	}
 	s := r.snapshots
-	if err := errors.Join(s.disk.sync(r.Dir), s.disk.write(r.Dir+"."+pointerName, b)); err != nil {
+	if err := errors.Join(s.disk.sync(r.Dir), s.disk.writePointer(r.Dir+"."+pointerName, p)); err != nil {
 		return err
 	}
 	id := filepath.Base(r.Dir)[len(incomingPrefix):]

@@ -171,11 +171,8 @@ func (r *Region) openHome() error {
 
 // startRaft runs NewRaft in its own goroutine, because logStore.GetLog ends the goroutine if it cannot read the log.
 func (r *Region) startRaft() error {
-	transport, err := newTransport(transportConfig{Network: r.cfg.Network, Admit: r.admit, RPCTimeout: r.cfg.RPCTimeout,
+	transport := newTransport(transportConfig{Network: r.cfg.Network, Admit: r.admit, RPCTimeout: r.cfg.RPCTimeout,
 		TransferTimeout: r.cfg.ElectionTimeout, Stored: r.logs.await, Receive: r.snapshots.receive, Progress: &r.progress, Logger: r.cfg.Logger, OnRefused: r.cfg.Hooks.RPCRefused})
-	if err != nil {
-		return err
-	}
 	r.mu.Lock()
 	r.transport = transport
 	r.mu.Unlock()
@@ -259,7 +256,6 @@ func (r *Region) admit(from raft.ServerID, command any) error {
 	if isVoter(latest, from) || isVoter(committed, from) {
 		return nil
 	}
-	unknown := len(latest.Servers) == 0
 	// Raft votes for any candidate while it has no configuration, so these peers may not request votes.
 	switch command.(type) {
 	case nil, *raft.AppendEntriesRequest, *raft.InstallSnapshotRequest:
@@ -267,7 +263,7 @@ func (r *Region) admit(from raft.ServerID, command any) error {
 			return nil
 		}
 	}
-	if unknown {
+	if len(latest.Servers) == 0 {
 		return errors.New("this node does not know the region's voters yet")
 	}
 	return errors.New("not one of the region's voters")
@@ -349,15 +345,10 @@ func (r *Region) maintain() {
 }
 
 func (r *Region) closeFormerPeers() {
-	rf := r.raft.Load()
 	r.mu.Lock()
-	t := r.transport
-	servers := slices.Clone(r.committed.Servers)
-	senders := r.senders
+	t, committed, ids := r.transport, r.committed, slices.Clone(r.senders)
 	r.mu.Unlock()
-	servers = append(servers, rf.GetConfiguration().Configuration().Servers...)
-	ids := slices.Clone(senders)
-	for _, s := range servers {
+	for _, s := range slices.Concat(committed.Servers, r.Configuration().Servers) {
 		ids = append(ids, s.ID)
 	}
 	t.keepOnly(ids)

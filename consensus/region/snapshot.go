@@ -203,14 +203,7 @@ func (s *sink) persist(applied uint64, sync func() error) error {
 
 // point durably makes p the current pointer.
 func (s *snapshots) point(p *pointer) error {
-	if err := p.validate(); err != nil {
-		return err
-	}
-	b, err := p.encode()
-	if err != nil {
-		return err
-	}
-	if err := s.disk.write(s.path(pointerName), b); err != nil {
+	if err := s.disk.writePointer(s.path(pointerName), p); err != nil {
 		return fmt.Errorf("write the snapshot pointer: %w", err)
 	}
 	s.mu.Lock()

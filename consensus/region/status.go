@@ -8,7 +8,6 @@ import (
 
 // Status describes a replica for operators.
 type Status struct {
-	ID            raft.ServerID
 	Leader        raft.ServerID // "" if unknown
 	Role          string        // Follower, Candidate, Leader, Shutdown; "" before Raft runs
 	Phase         Phase
@@ -24,12 +23,11 @@ type Status struct {
 	Receiving     string // progress of a snapshot from another voter, or ""
 	Servers       []raft.Server
 	LastContact   time.Time // with the leader; zero on the leader
-	Failure       error
 }
 
 // Status returns the current status.
 func (r *Region) Status() Status {
-	s := Status{ID: r.id, Phase: r.Phase(), AppliedIndex: r.replica.index.Load(), Entries: r.replica.size.Load(), Failure: r.Failed(),
+	s := Status{Phase: r.Phase(), AppliedIndex: r.replica.index.Load(), Entries: r.replica.size.Load(),
 		Free: r.diskSpace.free.Load(), DiskFreeMin: r.diskSpace.min, DiskLow: r.diskSpace.low.Load(), Receiving: r.snapshots.progress()}
 	if p := r.snapshots.newest(); p != nil {
 		s.SnapshotIndex = p.Index

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -65,17 +66,12 @@ type transport struct {
 
 var _ raft.WithPreVote = (*transport)(nil) // Raft finds it only at run time
 
-func newTransport(cfg transportConfig) (*transport, error) {
+func newTransport(cfg transportConfig) *transport {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	t := &transport{cfg: cfg, local: cfg.Network.Local(), rpcs: make(chan raft.RPC), ctx: ctx, cancel: cancel,
 		remotes: make(map[raft.ServerID]*remote)}
-	stop, err := cfg.Network.Serve(t.serve)
-	if err != nil {
-		cancel(err)
-		return nil, fmt.Errorf("serve Raft: %w", err)
-	}
-	t.stop = stop
-	return t, nil
+	t.stop = cfg.Network.Serve(t.serve)
+	return t
 }
 
 func (t *transport) serve(from raft.ServerID, conn net.Conn) {
@@ -117,14 +113,10 @@ func (t *transport) remote(id raft.ServerID) (*remote, error) {
 
 // keepOnly closes the transports of all other peers. They have left the configuration.
 func (t *transport) keepOnly(ids []raft.ServerID) {
-	keep := make(map[raft.ServerID]bool, len(ids))
-	for _, id := range ids {
-		keep[id] = true
-	}
 	t.mu.Lock()
 	var gone []*remote
 	for id, r := range t.remotes {
-		if !keep[id] {
+		if !slices.Contains(ids, id) {
 			gone = append(gone, r)
 			delete(t.remotes, id)
 		}

@@ -65,7 +65,7 @@ func newHost(t *testing.T) host.Host {
 }
 
 // newTestTransport returns a transport with defaults for the fields that are not set.
-func newTestTransport(cfg transportConfig) (*transport, error) {
+func newTestTransport(cfg transportConfig) *transport {
 	cfg.RPCTimeout = cmp.Or(cfg.RPCTimeout, 5*time.Second)
 	cfg.TransferTimeout = cmp.Or(cfg.TransferTimeout, time.Second)
 	cfg.Progress = cmp.Or(cfg.Progress, &voterProgress{})
@@ -82,10 +82,7 @@ func newTestTransport(cfg transportConfig) (*transport, error) {
 // accessFor returns access rules with these peers as voters.
 func accessFor(t *testing.T, ids ...peer.ID) *p2p.Access {
 	t.Helper()
-	a, err := p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: func() (p2p.RaftPeers, bool) { return p2p.NewRaftPeers(ids, nil), true }})
-	if err != nil {
-		t.Fatal(err)
-	}
+	a := p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: func() (p2p.RaftPeers, bool) { return p2p.NewRaftPeers(ids, nil), true }})
 	return a
 }
 
@@ -114,15 +111,12 @@ func newStations(t *testing.T, count int) []*station {
 		for _, id := range ids {
 			s.voters[raft.ServerID(id.String())] = true
 		}
-		trans, err := newTestTransport(transportConfig{Network: HostNetwork(h, accessFor(t, ids...)), Admit: s.admit,
+		trans := newTestTransport(transportConfig{Network: HostNetwork(h, accessFor(t, ids...)), Admit: s.admit,
 			OnRefused: func(_ raft.ServerID, err error) {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.refused = append(s.refused, err)
 			}})
-		if err != nil {
-			t.Fatal(err)
-		}
 		s.trans = trans
 		t.Cleanup(func() { _ = trans.Close() })
 		stations = append(stations, s)

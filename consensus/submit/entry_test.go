@@ -135,10 +135,8 @@ func TestSubmissionKeepsItsOrderAcrossEntries(t *testing.T) {
 func TestAdoptGoesAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fed := testfed.New(1, 1)
-		access, err := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-		if err == nil {
-			err = access.SetDocument(fed.Document)
-		}
+		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
+		err := access.SetDocument(fed.Document)
 		if err != nil {
 			t.Fatal(err)
 		}

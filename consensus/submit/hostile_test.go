@@ -24,21 +24,15 @@ func openTo(t *testing.T, c *cast) *Queue {
 	t.Helper()
 	c.lead(0)
 	leader := c.Nodes[0]
-	access, err := p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: leader.RaftPeers, Client: func(peer.ID) bool { return true }})
-	if err != nil {
-		t.Fatal(err)
-	}
+	access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: leader.RaftPeers, Client: func(peer.ID) bool { return true }})
 	if err := access.SetDocument(c.Fed.Document); err != nil {
 		t.Fatal(err)
 	}
 	if err := c.queues[0].Close(); err != nil {
 		t.Fatal(err)
 	}
-	in, err := New(Config{Host: leader.Host, Access: access, Region: func() Region { return c.regions[0] }, Voters: c.VoterIDs,
+	in := New(Config{Host: leader.Host, Access: access, Region: func() Region { return c.regions[0] }, Voters: c.VoterIDs,
 		Committed: func(int, time.Duration) {}, Overloaded: func(int) {}})
-	if err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() { _ = in.Close() })
 	return in
 }

@@ -209,9 +209,7 @@ func newCast(t testing.TB, voters, members int, tune func(*Config)) *cast {
 		}
 		q, n := newQueue(cfg), &counts{}
 		n.of(q)
-		if err := q.serve(); err != nil {
-			t.Fatal(err)
-		}
+		q.serve()
 		t.Cleanup(func() { _ = q.Close() })
 		c.queues, c.counts = append(c.queues, q), append(c.counts, n)
 	}

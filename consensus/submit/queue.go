@@ -126,13 +126,10 @@ type Queue struct {
 }
 
 // New starts a Queue. It serves [p2p.ProtocolSubmit] until Close.
-func New(cfg Config) (*Queue, error) {
+func New(cfg Config) *Queue {
 	q := newQueue(cfg)
-	if err := q.serve(); err != nil {
-		q.cancel(err)
-		return nil, err
-	}
-	return q, nil
+	q.serve()
+	return q
 }
 
 func newQueue(cfg Config) *Queue {

@@ -17,14 +17,10 @@ const (
 	relayedMax    = 64 // most proofs that a voter relays for one node at the same time
 )
 
-func (q *Queue) serve() (err error) {
-	q.server, err = p2p.Serve(q.cfg.Host, q.cfg.Access, p2p.ProtocolSubmit,
+func (q *Queue) serve() {
+	q.server = p2p.Serve(q.cfg.Host, q.cfg.Access, p2p.ProtocolSubmit,
 		p2p.Limits{RequestBytesMax: submitRequestBytesMax, ResponseBytesMax: submitResponseBytesMax, ConcurrentMax: 256, PerPeerMax: 64, Timeout: handleTimeout},
 		q.handle)
-	if err != nil {
-		return fmt.Errorf("serve submissions: %w", err)
-	}
-	return nil
 }
 
 func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest) (*submitResponse, error) {

@@ -16,10 +16,7 @@ import (
 // TestUsedUpQuotaIsHeldBack checks that an agent with an exhausted quota uses little room in Raft's log until its next quota begins.
 func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		access, err := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
 		fed := testfed.New(1, 1)
 		until := time.Now().Add(time.Hour)
 		r := alone()
@@ -102,10 +99,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 		alice, bob := fed.Agent("alice", now), fed.Agent("bob", now)
 		thief := fed.Agent("alice", now) // uses alice's name with another key, and must not use up her limit
 		thief.Key = testfed.Key("thief")
-		access, err := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
 		recorded := map[[32]byte]fsm.Receipt{}
 		r := alone()
 		q := queueOver(r, Config{Access: access, Recorded: func(digest [32]byte) (fsm.Receipt, error) {

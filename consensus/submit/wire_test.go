@@ -132,10 +132,7 @@ func FuzzSubmitRequest(f *testing.F) {
 	raw := proofsOf("agent", 1)[0]
 	testhosts.Seed(f, &submitRequest{}, &submitRequest{Proofs: [][]byte{raw, forged(raw), {}}, Hops: 1, TimeoutMillis: 1000},
 		&submitRequest{Proofs: [][]byte{raw}, Hops: 2}, &submitRequest{Proofs: [][]byte{nil}, TimeoutMillis: -1})
-	access, err := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-	if err != nil {
-		f.Fatal(err)
-	}
+	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
 	q := queueOver(receiptless{alone()}, Config{Access: access})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var request submitRequest

@@ -49,7 +49,6 @@ type voter struct {
 	cfg          proc.Config
 	node         *proc.Node
 	ready        proc.Ready
-	stopped      bool
 }
 
 func (d *demo) run(ctx context.Context) error {

@@ -1,16 +1,15 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
@@ -27,9 +26,8 @@ func lie(ctx context.Context, home, signedFile, forgedFile, address string) (evi
 	if err != nil {
 		return "", err
 	}
-	body, _, found := bytes.Cut(signed, []byte("\n\n"))
-	c, err := checkpoint.ParseBody(append(slices.Clip(body), '\n'))
-	if err != nil || !found || h.Keys.Log == nil || c.Region() != h.Identity.Region {
+	c, err := fsm.UnverifiedCheckpoint(signed)
+	if err != nil || h.Keys.Log == nil || c.Region() != h.Identity.Region {
 		return "", errors.Join(fmt.Errorf("%s must be a signed checkpoint of a region, and %s the home of one of its voters", signedFile, home), err)
 	}
 	c.Root = sha256.Sum256(c.Root[:])

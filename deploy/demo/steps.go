@@ -228,7 +228,6 @@ func (d *demo) lieAsRegion(ctx context.Context) {
 	stolen, told := d.of("d")[2], d.of("a")[0]
 	d.show(fmt.Sprintf("$ kill -TERM %d   # %s, whose disk is stolen\n$ curl -s %[3]s/checkpoint > d.txt\n$ demo lie %[4]s d.txt forged-d.txt %[5]s",
 		stolen.node.PID(), stolen.name, d.of("d")[0].ready.HTTP, stolen.cfg.Home, told.ready.Address))
-	stolen.stopped = true
 	must(stolen.node.Stop(ctx))
 	d.write("d.txt", get(ctx, d.of("d")[0].ready.HTTP+"/checkpoint"))
 	path := func(name string) string { return filepath.Join(d.dir, name) }

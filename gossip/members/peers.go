@@ -1,6 +1,7 @@
 package members
 
 import (
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,7 +14,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// PeersMax is the most peers that [Service.Peers] returns.
+// PeersMax is the number of peers beyond which [Service.Peers] takes no more from digests.
 const PeersMax = 8192
 
 // Peer is what this node knows about another one. `bizra peers` shows it.
@@ -68,32 +69,18 @@ func (s *Service) Regions() []Region {
 
 // Peers returns the other nodes of this region, all connected peers, and the nodes that digests list.
 func (s *Service) Peers() []Peer {
-	seen := map[peer.ID]bool{s.cfg.Host.ID(): true}
-	var ids []peer.ID
-	add := func(id peer.ID) {
-		if !seen[id] && len(ids) < PeersMax {
-			seen[id] = true
-			ids = append(ids, id)
-		}
-	}
-	for _, id := range s.cfg.Access.OwnRegion() {
-		add(id)
-	}
-	for _, id := range s.cfg.Host.Network().Peers() {
-		add(id)
-	}
-	regions := make(map[peer.ID]string) // according to digests
-	s.mu.Lock()
-	for id := range s.table.members {
-		add(id)
+	listedIn := make(map[peer.ID]string) // the region whose digest lists the node, or ""
+	for _, id := range slices.Concat(s.cfg.Access.OwnRegion(), s.cfg.Host.Network().Peers()) {
+		listedIn[id] = ""
 	}
 	addListed := func(d *digest) {
-		for _, m := range d.Members {
-			if id, err := p2p.PeerID(m.Node); err == nil {
-				regions[id] = d.Region
-				add(id)
-			}
+		for _, m := range d.Members[:min(len(d.Members), max(0, PeersMax-len(listedIn)))] {
+			listedIn[p2p.PeerID(m.Node)] = d.Region
 		}
+	}
+	s.mu.Lock()
+	for id := range s.table.members {
+		listedIn[id] = ""
 	}
 	if r := s.table.currentRoster(time.Now()); r != nil {
 		addListed(&r.roster.digest)
@@ -102,9 +89,10 @@ func (s *Service) Peers() []Peer {
 		addListed(&d.digest)
 	}
 	s.mu.Unlock()
-	list := make([]Peer, 0, len(ids))
-	for _, id := range ids {
-		list = append(list, s.peer(id, regions[id]))
+	delete(listedIn, s.cfg.Host.ID())
+	var list []Peer
+	for _, id := range slices.Sorted(maps.Keys(listedIn)) {
+		list = append(list, s.peer(id, listedIn[id]))
 	}
 	return list
 }
@@ -130,17 +118,13 @@ func (s *Service) peer(id peer.ID, listedIn string) Peer {
 	return p
 }
 
-func (s *Service) newMetrics() *instrument.Set {
+func (s *Service) registerMetrics() {
 	m := instrument.New(s.cfg.Metrics, "bizra_gossip", nil)
-	var states []string
-	for state := Alive; state < Unknown; state++ {
-		states = append(states, state.String())
-	}
+	states := []string{Alive.String(), Suspect.String(), Left.String()}
 	m.GaugeFuncs("members", "Nodes of this region by state.", "state", states, func(state int) float64 {
 		voter := s.isVoter()
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return float64(s.table.count(time.Now(), voter)[state])
 	})
-	return m
 }

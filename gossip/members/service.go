@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -16,7 +17,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/gossip"
-	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 )
@@ -43,9 +43,8 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	if c.digestInterval == 0 {
-		c.digestInterval = gossip.DigestInterval(c.Regions)
-	}
+	c.digestInterval = cmp.Or(c.digestInterval, gossip.DigestInterval(c.Regions))
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.StateVersion == nil {
 		c.StateVersion = func() int64 { return 0 }
 	}
@@ -54,20 +53,7 @@ func (c Config) withDefaults() Config {
 			return ed25519.Verify(public[:], message, signature)
 		}
 	}
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
 	return c
-}
-
-func (c Config) validate() error {
-	switch {
-	case c.Federation == "" || c.Regions < 1 || c.Host == nil || c.Access == nil || c.Gossip == nil || c.Entries == nil || c.Leading == nil:
-		return errors.New("members: set Federation, Regions, Host, Access, Gossip, Entries and Leading")
-	case len(c.Version) > versionBytesMax:
-		return fmt.Errorf("members: Version has %d bytes, at most %d", len(c.Version), versionBytesMax)
-	}
-	return nil
 }
 
 // Service sends this node's heartbeats, and its region's digests and rosters while it leads. It stores what other nodes send.
@@ -79,7 +65,6 @@ type Service struct {
 	heartbeats periodic.Task
 	digests    periodic.Task
 	rosters    periodic.Task
-	metrics    *instrument.Set
 
 	mu    sync.Mutex
 	table *table
@@ -89,19 +74,16 @@ type Service struct {
 // New registers the service's handlers with the router. Call it before the router starts.
 func New(cfg Config) (*Service, error) {
 	cfg = cfg.withDefaults()
-	if err := cfg.validate(); err != nil {
-		return nil, err
+	if len(cfg.Version) > versionBytesMax {
+		return nil, fmt.Errorf("members: Version has %d bytes, at most %d", len(cfg.Version), versionBytesMax)
 	}
 	key := cfg.Host.Peerstore().PrivKey(cfg.Host.ID())
-	if key == nil {
-		return nil, errors.New("members: the host's private key is not in its peerstore, but heartbeats must be signed with it")
-	}
 	node, err := p2p.NodeKey(cfg.Host.ID())
 	if err != nil {
 		return nil, fmt.Errorf("members: %w", err)
 	}
 	s := &Service{cfg: cfg, key: key, node: node, table: newTable(cfg.digestInterval)}
-	s.metrics = s.newMetrics()
+	s.registerMetrics()
 	cfg.Gossip.Handle(gossip.Members, gossip.Handler{Validate: s.validateHeartbeat, Deliver: s.deliverHeartbeat})
 	cfg.Gossip.Handle(gossip.Roster, gossip.Handler{Validate: s.validateRoster, Deliver: s.deliverRoster})
 	cfg.Gossip.Handle(gossip.Digests, gossip.Handler{Validate: s.validateDigest, Deliver: s.deliverDigest})
@@ -149,7 +131,6 @@ func (s *Service) Close() error {
 	s.rosters.Stop()
 	s.sendHeartbeat(true)
 	_ = periodic.Sleep(context.Background(), leaveDelay)
-	s.metrics.Unregister()
 	return nil
 }
 

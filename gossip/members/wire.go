@@ -142,10 +142,7 @@ func (v Verify) open(payload []byte, m message, fed, region string) (peer.ID, er
 	if err := p2p.Unmarshal(outer.Body, m); err != nil {
 		return "", fmt.Errorf("%w: %w", errInvalid, err)
 	}
-	id, err := p2p.PeerID(m.sender())
-	if err != nil {
-		return "", fmt.Errorf("%w: %w", errInvalid, err)
-	}
+	id := p2p.PeerID(m.sender())
 	if !v(m.sender(), append([]byte(m.domain()), outer.Body...), outer.Signature) {
 		return "", fmt.Errorf("%w: the signature is not from the node that the message names", errInvalid)
 	}

@@ -51,16 +51,6 @@ type storedPattern struct {
 	impact float64
 }
 
-// agent identifies the agent that elevated a pattern.
-type agent struct {
-	region, id string
-	key        [32]byte
-}
-
-func (k *storedPattern) agent() agent {
-	return agent{k.p.Region, k.env.Sender.AgentID, k.env.Sender.PublicKey}
-}
-
 // compare orders patterns by impact, greatest first, then by digest.
 func compare(a, b *storedPattern) int {
 	x, y := a.env.Digest(), b.env.Digest()
@@ -71,32 +61,20 @@ func compare(a, b *storedPattern) int {
 type Store struct {
 	cfg              Config
 	max, perAgentMax int
-	metrics          *instrument.Set
 	evicted          prometheus.Counter
 
-	mu       sync.RWMutex
-	ordered  []*storedPattern // by compare
-	byDigest map[[32]byte]*storedPattern
-	byAgent  map[agent][]*storedPattern
+	mu      sync.RWMutex
+	ordered []*storedPattern // by compare
 }
 
 // New creates an empty store and registers its handler with the router. Call it before the router starts.
-func New(cfg Config) (*Store, error) {
-	if cfg.Gossip == nil || cfg.Validate == nil {
-		return nil, errors.New("patterns: set Gossip and Validate")
-	}
-	s := &Store{cfg: cfg, max: Max, perAgentMax: PerAgentMax, byDigest: make(map[[32]byte]*storedPattern), byAgent: make(map[agent][]*storedPattern)}
-	s.metrics = instrument.New(cfg.Metrics, "bizra_gossip", nil)
-	s.evicted = s.metrics.Counter("patterns_not_kept_total", "Patterns that were not stored, or removed, because others have more impact or are newer.")
-	s.metrics.GaugeFunc("patterns", "Patterns in the store.", func() float64 { return float64(s.Len()) })
+func New(cfg Config) *Store {
+	s := &Store{cfg: cfg, max: Max, perAgentMax: PerAgentMax}
+	m := instrument.New(cfg.Metrics, "bizra_gossip", nil)
+	s.evicted = m.Counter("patterns_not_kept_total", "Patterns that were not stored, or removed, because others have more impact or are newer.")
+	m.GaugeFunc("patterns", "Patterns in the store.", func() float64 { return float64(s.Len()) })
 	cfg.Gossip.Handle(gossip.Patterns, gossip.Handler{Validate: s.validate, Deliver: s.deliver})
-	return s, nil
-}
-
-// Close unregisters the store's metrics.
-func (s *Store) Close() error {
-	s.metrics.Unregister()
-	return nil
+	return s
 }
 
 func parse(env *pci.Envelope) (*storedPattern, error) {
@@ -155,58 +133,37 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.byDigest[env.Digest()] != nil {
+	i, stored := slices.BinarySearchFunc(s.ordered, k, compare)
+	if stored {
 		return true, nil
 	}
-	if old := s.sameName(k); old != nil {
-		if !later(k, old) {
-			s.evicted.Inc()
-			return false, nil
-		}
-		s.drop(old)
-	}
-	s.insert(k)
-	if of := s.byAgent[k.agent()]; len(of) > s.perAgentMax {
-		s.drop(slices.MaxFunc(of, compare))
-	}
-	if len(s.ordered) > s.max {
-		s.drop(s.ordered[len(s.ordered)-1])
-	}
-	return s.byDigest[env.Digest()] != nil, nil
-}
-
-// sameName returns the agent's stored pattern with the same name, or nil. The caller holds mu.
-func (s *Store) sameName(k *storedPattern) *storedPattern {
-	for _, old := range s.byAgent[k.agent()] {
-		if old.p.Name == k.p.Name {
-			return old
-		}
-	}
-	return nil
-}
-
-// later reports whether a was elevated after b, according to the agent's clock.
-func later(a, b *storedPattern) bool {
-	x, y := a.env.Digest(), b.env.Digest()
-	return cmp.Or(cmp.Compare(a.env.TimestampMicros(), b.env.TimestampMicros()), bytes.Compare(x[:], y[:])) > 0
-}
-
-func (s *Store) insert(k *storedPattern) {
-	i, _ := slices.BinarySearchFunc(s.ordered, k, compare)
 	s.ordered = slices.Insert(s.ordered, i, k)
-	s.byDigest[k.env.Digest()] = k
-	s.byAgent[k.agent()] = append(s.byAgent[k.agent()], k)
+	own := slices.DeleteFunc(slices.Clone(s.ordered), func(other *storedPattern) bool { return !sameAgent(k, other) })
+	namesakes := slices.DeleteFunc(slices.Clone(own), func(other *storedPattern) bool { return other.p.Name != k.p.Name })
+	var dropped *storedPattern
+	switch {
+	case len(namesakes) > 1:
+		dropped = slices.MinFunc(namesakes, compareTimes)
+	case len(own) > s.perAgentMax:
+		dropped = own[len(own)-1]
+	case len(s.ordered) > s.max:
+		dropped = s.ordered[len(s.ordered)-1]
+	default:
+		return true, nil
+	}
+	s.ordered = slices.DeleteFunc(s.ordered, func(other *storedPattern) bool { return other == dropped })
+	s.evicted.Inc()
+	return dropped != k, nil
 }
 
-func (s *Store) drop(k *storedPattern) {
-	i, _ := slices.BinarySearchFunc(s.ordered, k, compare)
-	s.ordered = slices.Delete(s.ordered, i, i+1)
-	delete(s.byDigest, k.env.Digest())
-	rest := slices.DeleteFunc(s.byAgent[k.agent()], func(x *storedPattern) bool { return x == k })
-	if s.byAgent[k.agent()] = rest; len(rest) == 0 {
-		delete(s.byAgent, k.agent())
-	}
-	s.evicted.Inc()
+func sameAgent(a, b *storedPattern) bool {
+	return a.env.Sender.PublicKey == b.env.Sender.PublicKey && a.env.Sender.AgentID == b.env.Sender.AgentID && a.p.Region == b.p.Region
+}
+
+// compareTimes orders patterns by when they were elevated, according to the agent's clock.
+func compareTimes(a, b *storedPattern) int {
+	x, y := a.env.Digest(), b.env.Digest()
+	return cmp.Or(cmp.Compare(a.env.TimestampMicros(), b.env.TimestampMicros()), bytes.Compare(x[:], y[:]))
 }
 
 // Len returns the number of stored patterns.
@@ -248,11 +205,12 @@ func (s *Store) List(f Filter, offset, limit int) []outcome.Pattern {
 func (s *Store) Get(digest [32]byte) (outcome.Pattern, *pci.Envelope, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	k := s.byDigest[digest]
-	if k == nil {
-		return outcome.Pattern{}, nil, false
+	for _, k := range s.ordered {
+		if k.env.Digest() == digest {
+			return k.item(), k.env, true
+		}
 	}
-	return k.item(), k.env, true
+	return outcome.Pattern{}, nil, false
 }
 
 func (k *storedPattern) item() outcome.Pattern {

@@ -37,10 +37,7 @@ func store(t testing.TB, change func(*Config)) (*Store, *silent) {
 	if change != nil {
 		change(&cfg)
 	}
-	s, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := New(cfg)
 	return s, g
 }
 
@@ -209,12 +206,6 @@ func TestStoreIsBounded(t *testing.T) {
 	if kept, err := s.Add(sign.elevate("late", "p", 0.1, 1, 1000)); err != nil || kept || s.Len() != 5 {
 		t.Errorf("the least was kept: %v, %v; %d patterns", kept, err, s.Len())
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := New(Config{}); err == nil {
-		t.Error("an empty configuration was accepted")
-	}
 }
 
 func TestWhatIsJudged(t *testing.T) {
@@ -265,10 +256,7 @@ func TestAPatternReachesEveryNode(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				s, err := New(Config{Gossip: r, Validate: accept})
-				if err != nil {
-					t.Fatal(err)
-				}
+				s := New(Config{Gossip: r, Validate: accept})
 				r.Start()
 				routers = append(routers, r)
 				stores[n] = s

@@ -80,6 +80,19 @@ func (s *Set) gaugeFunc(name, help string, labels prometheus.Labels, value func(
 	}
 }
 
+// Flag creates a gauge that is 1 while on returns true.
+func (s *Set) Flag(name, help string, on func() bool) {
+	s.GaugeFunc(name, help, func() float64 { return Bool(on()) })
+}
+
+// Bool returns 1 for true, and 0 for false.
+func Bool(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
 // Histogram creates a histogram. [prometheus.ExponentialBuckets] returns its buckets.
 func (s *Set) Histogram(name, help string, buckets []float64) prometheus.Histogram {
 	return Register(s, prometheus.NewHistogram(prometheus.HistogramOpts{Namespace: s.prefix, Name: name, Help: help, ConstLabels: s.labels, Buckets: buckets}))

@@ -13,6 +13,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -199,16 +200,9 @@ func (n *Node) End() {
 	<-n.exited
 }
 
-const logBytesMax = 16 << 20
-
 // Log returns everything in the log file, also from earlier processes.
 func (n *Node) Log() string {
-	f, err := os.Open(n.cfg.Log)
-	if err != nil {
-		return err.Error()
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, logBytesMax))
+	text, err := os.ReadFile(n.cfg.Log)
 	if err != nil {
 		return err.Error()
 	}
@@ -235,3 +229,20 @@ func Poll(ctx context.Context, what string, try func(ctx context.Context) error)
 }
 
 const pollEvery = 20 * time.Millisecond
+
+// Field returns the value of the first line "name: value" in a file below /proc, or "" if there is none.
+func Field(file, name string) string {
+	text, _ := os.ReadFile("/proc/" + file) //nolint:gosec // only Linux has the file
+	for line := range strings.Lines(string(text)) {
+		if key, value, _ := strings.Cut(line, ":"); strings.TrimSpace(key) == name {
+			return strings.TrimSpace(value)
+		}
+	}
+	return ""
+}
+
+// Bytes returns a [Field] with an amount of memory, or 0 if there is none.
+func Bytes(file, name string) int64 {
+	kib, _ := strconv.ParseInt(strings.TrimSuffix(Field(file, name), " kB"), 10, 64)
+	return kib << 10
+}

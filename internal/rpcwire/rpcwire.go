@@ -4,19 +4,15 @@ package rpcwire
 
 import (
 	"encoding/binary"
-	"fmt"
 
 	pb "github.com/libp2p/go-libp2p-pubsub/pb"
 	"google.golang.org/protobuf/proto"
 )
 
 // Encode returns the write for an RPC.
-func Encode(rpc *pb.RPC) ([]byte, error) {
-	body, err := proto.Marshal(rpc)
-	if err != nil {
-		return nil, fmt.Errorf("encode RPC: %w", err)
-	}
-	return append(binary.AppendUvarint(nil, uint64(len(body))), body...), nil
+func Encode(rpc *pb.RPC) []byte {
+	body, _ := proto.Marshal(rpc) // an RPC has no required fields and no checked strings
+	return append(binary.AppendUvarint(nil, uint64(len(body))), body...)
 }
 
 // Decode returns the RPC in a write, or nil.

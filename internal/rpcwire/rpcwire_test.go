@@ -9,10 +9,7 @@ import (
 
 func TestRoundTrip(t *testing.T) {
 	topic := "t"
-	b, err := Encode(&pb.RPC{Publish: []*pb.Message{{Topic: &topic, Data: []byte("x")}, {Topic: &topic, Data: []byte("y")}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	b := Encode(&pb.RPC{Publish: []*pb.Message{{Topic: &topic, Data: []byte("x")}, {Topic: &topic, Data: []byte("y")}}})
 	rpc := Decode(b)
 	if rpc == nil || len(rpc.Publish) != 2 || rpc.Publish[1].GetTopic() != "t" || !bytes.Equal(rpc.Publish[1].GetData(), []byte("y")) || Empty(rpc) {
 		t.Fatalf("%v", rpc)

@@ -2,6 +2,7 @@
 package testagent
 
 import (
+	"context"
 	"crypto/ed25519"
 	"fmt"
 	"net"
@@ -30,10 +31,8 @@ func PublicLine(key *pci.PrivateKey) string {
 
 // Agent is a running agent.
 type Agent struct {
-	listener net.Listener
-	calls    sync.WaitGroup
-	mu       sync.Mutex
-	open     map[net.Conn]bool // nil after Close
+	stop  context.CancelFunc
+	calls sync.WaitGroup
 }
 
 // Start runs an agent with these keys at a Unix socket, until Close.
@@ -53,29 +52,14 @@ func Serve(socket string, answer func(net.Conn)) (*Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start an agent: %w", err)
 	}
-	a := &Agent{listener: listener, open: map[net.Conn]bool{}}
+	ctx, cancel := context.WithCancel(context.Background())
+	a := &Agent{stop: func() { _ = listener.Close(); cancel() }}
 	a.calls.Go(func() {
-		for {
-			c, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			a.mu.Lock()
-			closed := a.open == nil
-			if !closed {
-				a.open[c] = true
-			}
-			a.mu.Unlock()
-			if closed {
-				_ = c.Close()
-				return
-			}
+		for c, err := listener.Accept(); err == nil; c, err = listener.Accept() {
 			a.calls.Go(func() {
+				defer c.Close()
+				defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 				answer(c)
-				a.mu.Lock()
-				defer a.mu.Unlock()
-				delete(a.open, c)
-				_ = c.Close()
 			})
 		}
 	})
@@ -84,12 +68,6 @@ func Serve(socket string, answer func(net.Conn)) (*Agent, error) {
 
 // Close stops the agent and removes its socket.
 func (a *Agent) Close() {
-	_ = a.listener.Close()
-	a.mu.Lock()
-	for c := range a.open {
-		_ = c.Close()
-	}
-	a.open = nil
-	a.mu.Unlock()
+	a.stop()
 	a.calls.Wait()
 }

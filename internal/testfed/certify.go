@@ -1,8 +1,6 @@
 package testfed
 
 import (
-	"fmt"
-
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 )
@@ -12,8 +10,6 @@ import (
 func (f *Federation) Certify(s *fsm.Seal) []byte {
 	c := s.Checkpoint()
 	signed, err := checkpoint.Sign(c, f.LogKeys[c.Region()])
-	if err != nil {
-		panic(fmt.Sprintf("testfed: %v", err))
-	}
+	must(err)
 	return fsm.EncodeCertify(s.Number, signed)
 }

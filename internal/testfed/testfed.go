@@ -50,9 +50,7 @@ func Sign(key *pci.PrivateKey, message []byte) [64]byte {
 // Constitution parses a constitution. It panics if the text is not valid.
 func Constitution(yaml string) constitution.Constitution {
 	c, err := constitution.Parse([]byte(yaml))
-	if err != nil {
-		panic(fmt.Sprintf("testfed: %v", err))
-	}
+	must(err)
 	return *c
 }
 
@@ -82,9 +80,7 @@ func NewDrawn(label string, regions, voters int, change ...func(*federation.Docu
 	for _, c := range change {
 		c(f.Document)
 	}
-	if err := f.Document.Check(); err != nil {
-		panic(fmt.Sprintf("testfed: %v", err)) // the test asked for an invalid document
-	}
+	must(f.Document.Check()) // fails if the test asked for an invalid document
 	return f
 }
 
@@ -167,9 +163,7 @@ func (f *Federation) Operator(region string, nowMillis int64) *Signer {
 // Sign returns a signed proof. The change functions can modify the draft.
 func (s *Signer) Sign(action string, data map[string]any, stateHash string, change ...func(*pci.Draft)) *pci.Envelope {
 	v, err := pci.FromGo(data)
-	if err != nil {
-		panic(fmt.Sprintf("testfed: %v", err))
-	}
+	must(err)
 	s.count++
 	pub := s.Key.Public()
 	n := sha256.Sum256(binary.BigEndian.AppendUint64(pub[:], s.count))
@@ -180,9 +174,7 @@ func (s *Signer) Sign(action string, data map[string]any, stateHash string, chan
 		c(&d)
 	}
 	env, err := pci.Sign(d, s.Key)
-	if err != nil {
-		panic(fmt.Sprintf("testfed: %v", err))
-	}
+	must(err)
 	return env
 }
 

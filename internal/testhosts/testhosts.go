@@ -50,9 +50,7 @@ func New(t testing.TB, voters, members int) *Region {
 		}
 		t.Cleanup(func() { _ = h.Close() })
 		n.Host = h
-		if n.Access, err = p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: n.RaftPeers}); err != nil {
-			t.Fatal(err)
-		}
+		n.Access = p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: n.RaftPeers})
 		if err := n.Access.SetDocument(r.Fed.Document); err != nil {
 			t.Fatal(err)
 		}

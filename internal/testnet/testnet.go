@@ -6,11 +6,10 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"strings"
+	"slices"
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
@@ -50,13 +49,11 @@ type Node struct {
 // are invalid.
 func New(regions, voters, members int) *Net {
 	n := &Net{Fed: testfed.New(regions, voters), Nodes: make(map[string][]*Node), regions: make(map[peer.ID]string)}
-	var err error
-	n.Net, err = memnet.New(memnet.Config{Latency: n.latency, Tap: func(from, to peer.ID, proto protocol.ID, data []byte) {
+	n.Net = memnet.New(memnet.Config{Latency: n.latency, Tap: func(from, to peer.ID, proto protocol.ID, data []byte) {
 		if n.Tap != nil {
 			n.Tap(from, to, proto, data)
 		}
 	}})
-	must(err)
 	for _, r := range n.Fed.Document.Regions {
 		keys := append([]*pci.PrivateKey(nil), n.Fed.Nodes[r.Name]...)
 		for i := range members {
@@ -88,10 +85,7 @@ func IDs(nodes []*Node) []peer.ID {
 
 // NewHost adds a host. The region determines its latencies.
 func (n *Net) NewHost(region string, key *pci.PrivateKey) *memnet.Host {
-	seed := key.Seed()
-	private, _, err := crypto.GenerateEd25519Key(strings.NewReader(string(seed[:])))
-	must(err)
-	h, err := n.Net.NewHost(private)
+	h, err := n.Net.NewHost(p2p.HostKey(key))
 	must(err)
 	n.regions[h.ID()] = region
 	return h
@@ -100,8 +94,7 @@ func (n *Net) NewHost(region string, key *pci.PrivateKey) *memnet.Host {
 // SetRaft gives the nodes of a region access rules for a Raft configuration.
 func (n *Net) SetRaft(region string, raft func() p2p.RaftPeers) {
 	for _, x := range n.Nodes[region] {
-		access, err := p2p.NewAccess(p2p.AccessConfig{Region: region, Logger: Quiet(), Raft: func() (p2p.RaftPeers, bool) { return raft(), true }})
-		must(err)
+		access := p2p.NewAccess(p2p.AccessConfig{Region: region, Logger: Quiet(), Raft: func() (p2p.RaftPeers, bool) { return raft(), true }})
 		must(access.SetDocument(n.Fed.Document))
 		x.Access = access
 	}
@@ -125,12 +118,8 @@ func (n *Net) Connect(a, b *Node) {
 // ConnectAll connects nodes as package p2p does: the voters of a region with each other, each member with a voter and with the next
 // member, and each region's first voter with two nodes of each other region. It skips the nodes in leaveOut.
 func (n *Net) ConnectAll(leaveOut ...*Node) {
-	out := make(map[*Node]bool)
-	for _, x := range leaveOut {
-		out[x] = true
-	}
 	connect := func(a, b *Node) {
-		if !out[a] && !out[b] {
+		if !slices.Contains(leaveOut, a) && !slices.Contains(leaveOut, b) {
 			n.Connect(a, b)
 		}
 	}
@@ -138,7 +127,7 @@ func (n *Net) ConnectAll(leaveOut ...*Node) {
 		var voters, members []*Node
 		for _, x := range nodes {
 			switch {
-			case out[x]:
+			case slices.Contains(leaveOut, x):
 			case x.Voter:
 				for _, v := range voters {
 					n.Connect(x, v)

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -38,38 +40,22 @@ const asksMax = 8
 // the node answers from its own ledger.
 func CheckIncluded(ctx context.Context, node *client.Client, acked []Acked) (Included, error) {
 	found := Included{Roots: map[int64]string{}}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	var mu sync.Mutex // guards found
-	var wg sync.WaitGroup
-	next := make(chan Acked)
-	for range asksMax {
-		wg.Go(func() {
-			for a := range next {
-				p, err := checkOne(ctx, node, a)
-				mu.Lock()
-				if err == nil {
-					err = found.add(p)
-				}
-				mu.Unlock()
-				if err != nil {
-					cancel(err)
-				}
+	asking, ctx := errgroup.WithContext(ctx)
+	asking.SetLimit(asksMax)
+	for _, a := range acked {
+		asking.Go(func() error {
+			p, err := checkOne(ctx, node, a)
+			if err != nil {
+				return err
 			}
+			mu.Lock()
+			defer mu.Unlock()
+			return found.add(p)
 		})
 	}
-	for _, a := range acked {
-		select {
-		case next <- a:
-		case <-ctx.Done():
-		}
-	}
-	close(next)
-	wg.Wait()
-	if err := context.Cause(ctx); err != nil {
-		return found, err
-	}
-	return found, nil
+	err := asking.Wait()
+	return found, err
 }
 
 func (f *Included) add(p *client.Inclusion) error {

@@ -1,13 +1,11 @@
 package memnet
 
 import (
-	"context"
 	"slices"
 	"strconv"
 	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -17,19 +15,18 @@ import (
 
 // conn is one end of a connection.
 type conn struct {
-	host    *Host
-	far     *conn         // the other end
-	latency time.Duration // to the other end
-	dir     network.Direction
-	opened  time.Time
-	id      string
+	network.Conn // nil; see the package comment
+	host         *Host
+	far          *conn         // the other end
+	latency      time.Duration // to the other end
+	dir          network.Direction
+	opened       time.Time
+	id           string
 
 	mu      sync.Mutex
 	closed  bool
 	streams []*stream
 }
-
-var _ network.Conn = (*conn)(nil)
 
 // join creates a connection unless the hosts are connected already.
 func join(dialer, listener *Host, there, back time.Duration) (c *conn, made bool, err error) {
@@ -105,16 +102,6 @@ func (c *conn) remove(s *stream) {
 	c.streams = slices.DeleteFunc(c.streams, func(x *stream) bool { return x == s })
 }
 
-// wakeReaders wakes everyone who reads from this end's streams.
-func (c *conn) wakeReaders() {
-	c.mu.Lock()
-	streams := slices.Clone(c.streams)
-	c.mu.Unlock()
-	for _, s := range streams {
-		s.in.wakeReaders()
-	}
-}
-
 func (c *conn) Close() error {
 	if c.closeEnd() {
 		c.far.closeEnd()
@@ -147,20 +134,10 @@ func (c *conn) closeEnd() bool {
 	return true
 }
 
-func (c *conn) ID() string                     { return c.id }
-func (c *conn) LocalPeer() peer.ID             { return c.host.id }
-func (c *conn) RemotePeer() peer.ID            { return c.far.host.id }
-func (c *conn) RemotePublicKey() crypto.PubKey { return c.host.store.PubKey(c.far.host.id) }
-func (c *conn) LocalMultiaddr() ma.Multiaddr   { return c.host.address }
-func (c *conn) RemoteMultiaddr() ma.Multiaddr  { return c.far.host.address }
-func (c *conn) Scope() network.ConnScope       { return &network.NullScope{} }
-func (c *conn) As(any) bool                    { return false }
-
-func (c *conn) ConnState() network.ConnectionState {
-	return network.ConnectionState{Transport: "memnet"}
-}
-
-func (c *conn) NewStream(context.Context) (network.Stream, error) { return nil, ErrNoProtocol }
+func (c *conn) ID() string                    { return c.id }
+func (c *conn) LocalPeer() peer.ID            { return c.host.id }
+func (c *conn) RemotePeer() peer.ID           { return c.far.host.id }
+func (c *conn) RemoteMultiaddr() ma.Multiaddr { return c.far.host.address }
 
 func (c *conn) IsClosed() bool {
 	c.mu.Lock()
@@ -169,17 +146,18 @@ func (c *conn) IsClosed() bool {
 }
 
 func (c *conn) Stat() network.ConnStats {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return network.ConnStats{Stats: network.Stats{Direction: c.dir, Opened: c.opened}, NumStreams: len(c.streams)}
+	return network.ConnStats{Stats: network.Stats{Direction: c.dir, Opened: c.opened}}
 }
 
-func (c *conn) GetStreams() []network.Stream {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	list := make([]network.Stream, len(c.streams))
-	for i, s := range c.streams {
-		list[i] = s
+func (c *conn) GetStreams() (list []network.Stream) {
+	for _, s := range c.openStreams() {
+		list = append(list, s)
 	}
 	return list
+}
+
+func (c *conn) openStreams() []*stream {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.streams)
 }

@@ -6,4 +6,7 @@
 //
 // The network is made for ten thousand hosts in one process: links need no goroutines, and everything that arrives at the same
 // time shares a timer. There is no encryption, bandwidth limit, congestion, resource manager or protocol negotiation.
+//
+// Hosts, connections and streams have only the methods that bizra and GossipSub call. They embed a nil interface for the others,
+// so a call of one of those panics.
 package memnet

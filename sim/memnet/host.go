@@ -20,18 +20,20 @@ import (
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
+	pstore "github.com/libp2p/go-libp2p/p2p/host/peerstore"
 	ma "github.com/multiformats/go-multiaddr"
 )
 
 // Host is a peer in a [Network].
 type Host struct {
-	net      *Network
-	id       peer.ID
-	address  ma.Multiaddr
-	store    *store
-	bus      event.Bus
-	emitters emitters
-	swarm    swarm
+	host.Host // nil; see the package comment
+	net       *Network
+	id        peer.ID
+	address   ma.Multiaddr
+	store     *store
+	bus       event.Bus
+	emitters  emitters
+	swarm     swarm
 
 	mu       sync.RWMutex
 	closed   bool
@@ -39,8 +41,6 @@ type Host struct {
 	handlers map[protocol.ID]network.StreamHandler
 	notified []network.Notifiee
 }
-
-var _ host.Host = (*Host)(nil)
 
 type emitters struct{ connectedness, identified, protocols event.Emitter }
 
@@ -61,12 +61,9 @@ func newHost(n *Network, id peer.ID, key crypto.PrivKey) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := newStore(n, id, key)
-	if err != nil {
-		return nil, err
-	}
+	s := &store{net: n, key: key, latencies: pstore.NewMetrics()}
 	h := &Host{net: n, id: id, address: address, store: s, bus: eventbus.NewBus(), conns: make(map[peer.ID]*conn), handlers: make(map[protocol.ID]network.StreamHandler)}
-	h.swarm = swarm{h}
+	h.swarm = swarm{host: h}
 	for _, e := range []struct {
 		emitter *event.Emitter
 		typ     any
@@ -82,7 +79,7 @@ func newHost(n *Network, id peer.ID, key crypto.PrivKey) (*Host, error) {
 // ID implements host.Host.
 func (h *Host) ID() peer.ID { return h.id }
 
-// Peerstore implements host.Host. It stores keys and latencies; the network knows addresses and protocols.
+// Peerstore implements host.Host.
 func (h *Host) Peerstore() peerstore.Peerstore { return h.store }
 
 // Addrs implements host.Host. A host has one address.
@@ -90,9 +87,6 @@ func (h *Host) Addrs() []ma.Multiaddr { return []ma.Multiaddr{h.address} }
 
 // Network implements host.Host.
 func (h *Host) Network() network.Network { return &h.swarm }
-
-// Mux implements host.Host. It returns nil because protocols are not negotiated.
-func (h *Host) Mux() protocol.Switch { return nil }
 
 // ConnManager implements host.Host. It never closes connections.
 func (h *Host) ConnManager() connmgr.ConnManager { return connmgr.NullConnMgr{} }
@@ -106,11 +100,6 @@ func (h *Host) SetStreamHandler(p protocol.ID, f network.StreamHandler) {
 	h.handlers[p] = f
 	h.mu.Unlock()
 	h.emitProtocols(event.EvtPeerProtocolsUpdated{Peer: h.id, Added: []protocol.ID{p}})
-}
-
-// SetStreamHandlerMatch implements host.Host. Only p itself matches, because protocols are not negotiated.
-func (h *Host) SetStreamHandlerMatch(p protocol.ID, _ func(protocol.ID) bool, f network.StreamHandler) {
-	h.SetStreamHandler(p, f)
 }
 
 // RemoveStreamHandler implements host.Host.
@@ -223,16 +212,12 @@ func (h *Host) Close() error {
 }
 
 // swarm is a host's network.Network.
-type swarm struct{ host *Host }
-
-var _ network.Network = (*swarm)(nil)
-
-func (s *swarm) Peerstore() peerstore.Peerstore { return s.host.store }
-func (s *swarm) LocalPeer() peer.ID             { return s.host.id }
-
-func (s *swarm) DialPeer(ctx context.Context, p peer.ID) (network.Conn, error) {
-	return s.host.dial(ctx, p)
+type swarm struct {
+	network.Network // nil; see the package comment
+	host            *Host
 }
+
+func (s *swarm) LocalPeer() peer.ID { return s.host.id }
 
 func (s *swarm) ClosePeer(p peer.ID) error {
 	if c := s.host.connTo(p); c != nil {
@@ -254,11 +239,9 @@ func (s *swarm) Peers() []peer.ID {
 	return slices.AppendSeq(make([]peer.ID, 0, len(s.host.conns)), maps.Keys(s.host.conns))
 }
 
-func (s *swarm) Conns() []network.Conn {
-	conns := s.host.connections()
-	list := make([]network.Conn, len(conns))
-	for i, c := range conns {
-		list[i] = c
+func (s *swarm) Conns() (list []network.Conn) {
+	for _, c := range s.host.connections() {
+		list = append(list, c)
 	}
 	return list
 }
@@ -281,18 +264,3 @@ func (s *swarm) StopNotify(f network.Notifiee) {
 	defer s.host.mu.Unlock()
 	s.host.notified = slices.DeleteFunc(slices.Clone(s.host.notified), func(x network.Notifiee) bool { return x == f })
 }
-
-func (s *swarm) CanDial(p peer.ID, _ ma.Multiaddr) bool { return s.host.net.Host(p) != nil }
-
-// SetStreamHandler does nothing, because streams always name a protocol.
-func (s *swarm) SetStreamHandler(network.StreamHandler) {}
-
-func (s *swarm) NewStream(context.Context, peer.ID) (network.Stream, error) {
-	return nil, ErrNoProtocol
-}
-
-func (s *swarm) Listen(...ma.Multiaddr) error                      { return nil }
-func (s *swarm) ListenAddresses() []ma.Multiaddr                   { return s.host.Addrs() }
-func (s *swarm) InterfaceListenAddresses() ([]ma.Multiaddr, error) { return s.host.Addrs(), nil }
-func (s *swarm) ResourceManager() network.ResourceManager          { return &network.NullResourceManager{} }
-func (s *swarm) Close() error                                      { return s.host.Close() }

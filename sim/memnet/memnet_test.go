@@ -47,12 +47,10 @@ func testNetwork(t *testing.T, count int, change func(*Config)) (*Network, []*Ho
 	if change != nil {
 		change(&cfg)
 	}
-	n, err := New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
+	n := New(cfg)
 	hosts := make([]*Host, count)
 	for i := range hosts {
+		var err error
 		if hosts[i], err = n.NewHost(testKey(t, i)); err != nil {
 			t.Fatal(err)
 		}

@@ -1,6 +1,7 @@
 package memnet
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -38,26 +39,6 @@ type Config struct {
 	Tap func(from, to peer.ID, proto protocol.ID, data []byte)
 }
 
-func (c Config) withDefaults() Config {
-	if c.WindowBytes == 0 {
-		c.WindowBytes = windowBytesDefault
-	}
-	if c.Tap == nil {
-		c.Tap = func(peer.ID, peer.ID, protocol.ID, []byte) {}
-	}
-	return c
-}
-
-func (c Config) validate() error {
-	if c.Latency == nil {
-		return errors.New("memnet: set Latency to a function that returns the one-way latency between two hosts")
-	}
-	if c.WindowBytes < 1 {
-		return fmt.Errorf("memnet: WindowBytes is %d, want 1 or more", c.WindowBytes)
-	}
-	return nil
-}
-
 // Network connects its hosts. Its methods are safe for concurrent use.
 type Network struct {
 	cfg       Config
@@ -79,12 +60,20 @@ type Impairment struct {
 }
 
 // New creates a network without hosts.
-func New(cfg Config) (*Network, error) {
-	cfg = cfg.withDefaults()
-	if err := cfg.validate(); err != nil {
-		return nil, err
+func New(cfg Config) *Network {
+	cfg.WindowBytes = cmp.Or(cfg.WindowBytes, windowBytesDefault)
+	return &Network{cfg: cfg, scheduler: newScheduler(), hosts: make(map[peer.ID]*Host)}
+}
+
+// connections returns both ends of every connection.
+func (n *Network) connections() (all []*conn) {
+	n.mu.RLock()
+	hosts := slices.Collect(maps.Values(n.hosts))
+	n.mu.RUnlock()
+	for _, h := range hosts {
+		all = append(all, h.connections()...)
 	}
-	return &Network{cfg: cfg, scheduler: newScheduler(), hosts: make(map[peer.ID]*Host)}, nil
+	return all
 }
 
 // NewHost adds the host with the given private key.
@@ -123,23 +112,14 @@ func (n *Network) remove(id peer.ID) {
 // bytes wait, like those of a connection that retransmits. It replaces the function of the last call; nil restores the links. The
 // function is called often and from many goroutines.
 func (n *Network) Partition(cut func(from, to peer.ID) bool) {
-	old := n.partition.Load()
-	if cut == nil {
-		n.partition.Store(nil)
-		cut = func(peer.ID, peer.ID) bool { return false }
-	} else {
-		n.partition.Store(&cut)
-	}
-	if old == nil {
+	old := n.partition.Swap(&cut)
+	if old == nil || *old == nil {
 		return
 	}
-	n.mu.RLock()
-	hosts := slices.Collect(maps.Values(n.hosts))
-	n.mu.RUnlock()
-	for _, h := range hosts {
-		for _, c := range h.connections() {
-			if from := c.far.host.id; (*old)(from, h.id) && !cut(from, h.id) {
-				c.wakeReaders()
+	for _, c := range n.connections() {
+		if from, to := c.far.host.id, c.host.id; (*old)(from, to) && !n.isCut(from, to) {
+			for _, s := range c.openStreams() {
+				s.in.wakeReaders()
 			}
 		}
 	}
@@ -148,15 +128,11 @@ func (n *Network) Partition(cut func(from, to peer.ID) bool) {
 // Impair sets the function that determines the impairment of each write. Nil removes it. If a program sends each message
 // with a single write, whole messages are duplicated and swapped.
 func (n *Network) Impair(f func(from, to peer.ID, proto protocol.ID, latency time.Duration) Impairment) {
-	if f == nil {
-		n.impairment.Store(nil)
-		return
-	}
 	n.impairment.Store(&f)
 }
 
 func (n *Network) impairmentOf(p *pipe) Impairment {
-	if f := n.impairment.Load(); f != nil {
+	if f := n.impairment.Load(); f != nil && *f != nil {
 		return (*f)(p.conn.host.id, p.conn.far.host.id, p.proto, p.conn.latency)
 	}
 	return Impairment{}
@@ -164,24 +140,16 @@ func (n *Network) impairmentOf(p *pipe) Impairment {
 
 func (n *Network) isCut(from, to peer.ID) bool {
 	cut := n.partition.Load()
-	return cut != nil && (*cut)(from, to)
+	return cut != nil && *cut != nil && (*cut)(from, to)
 }
 
 func (n *Network) reachable(a, b peer.ID) bool { return !n.isCut(a, b) && !n.isCut(b, a) }
 
 // QueueBytes returns the number of unread bytes in the fullest stream.
 func (n *Network) QueueBytes() (most int) {
-	n.mu.RLock()
-	hosts := slices.Collect(maps.Values(n.hosts))
-	n.mu.RUnlock()
-	for _, h := range hosts {
-		for _, c := range h.connections() {
-			c.mu.Lock()
-			streams := slices.Clone(c.streams)
-			c.mu.Unlock()
-			for _, s := range streams {
-				most = max(most, s.in.unreadBytes())
-			}
+	for _, c := range n.connections() {
+		for _, s := range c.openStreams() {
+			most = max(most, s.in.unreadBytes())
 		}
 	}
 	return most

@@ -234,7 +234,9 @@ func (p *pipe) write(b []byte) (int, error) {
 			p.awaitRoom()
 			continue
 		}
-		p.conn.host.net.cfg.Tap(p.conn.host.id, p.conn.far.host.id, p.proto, b)
+		if tap := p.conn.host.net.cfg.Tap; tap != nil {
+			tap(p.conn.host.id, p.conn.far.host.id, p.proto, b)
+		}
 		if p.readErr != nil {
 			p.mu.Unlock()
 			return len(b), nil //nolint:nilerr // the writer does not know yet, as over a real network

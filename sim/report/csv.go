@@ -8,30 +8,18 @@ import (
 
 // CSV writes the figures of one or more runs, one per line: seed, measure, subject and value.
 func CSV(w io.Writer, runs ...*Report) error {
-	out := csv.NewWriter(w)
-	if err := out.Write([]string{"seed", "measure", "of", "value"}); err != nil {
-		return err
-	}
+	rows := [][]string{{"seed", "measure", "of", "value"}}
 	for _, r := range runs {
-		seed := strconv.FormatUint(r.Seed, 10)
-		for _, f := range r.figures() {
-			if err := out.Write([]string{seed, f.measure, f.of, strconv.FormatFloat(f.value, 'g', -1, 64)}); err != nil {
-				return err
-			}
-		}
+		rows = append(rows, r.figures()...)
 	}
-	out.Flush()
-	return out.Error()
+	return csv.NewWriter(w).WriteAll(rows)
 }
 
-type figure struct {
-	measure, of string
-	value       float64
-}
-
-// figures returns all numbers of a report in a fixed order.
-func (r *Report) figures() (list []figure) {
-	add := func(measure, of string, value float64) { list = append(list, figure{measure, of, value}) }
+// figures returns a row for each number of a report, in a fixed order.
+func (r *Report) figures() (list [][]string) {
+	add := func(measure, of string, value float64) {
+		list = append(list, []string{strconv.FormatUint(r.Seed, 10), measure, of, strconv.FormatFloat(value, 'g', -1, 64)})
+	}
 	add("nodes", "started", float64(r.Nodes))
 	add("nodes", "gossip_routers", float64(r.Routers))
 	add("nodes", "voters", float64(r.Voters))

@@ -2,6 +2,7 @@ package report
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"html/template"
@@ -185,11 +186,7 @@ func (r *Report) certificatePlot() (template.HTML, error) {
 	var took, floor, bound plotter.XYs
 	var names []plot.Tick
 	for i, x := range list {
-		name := x.Place
-		if name == "" {
-			name = x.Name
-		}
-		names = append(names, plot.Tick{Value: float64(i), Label: name})
+		names = append(names, plot.Tick{Value: float64(i), Label: cmp.Or(x.Place, x.Name)})
 		took = append(took, plotter.XY{X: float64(i), Y: x.MedianMS})
 		floor = append(floor, plotter.XY{X: float64(i), Y: x.LimitMS})
 		bound = append(bound, plotter.XY{X: float64(i), Y: certificateMost * x.LimitMS})

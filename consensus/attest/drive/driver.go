@@ -103,11 +103,7 @@ func New(cfg Config) (*Driver, error) {
 	}
 	d.status.Store(new(d.machine.Status()))
 	d.metrics = newMetrics(cfg.Metrics, d.Status)
-	if d.server, err = d.serve(); err != nil {
-		d.cancel()
-		d.metrics.Unregister()
-		return nil, err
-	}
+	d.server = d.serve()
 	d.loop.Go(d.run)
 	d.loop.Go(d.runPublisher)
 	return d, nil
@@ -119,7 +115,6 @@ func (d *Driver) Close() error {
 	err := d.server.Close()
 	d.loop.Wait()
 	d.calls.Wait()
-	d.metrics.Unregister()
 	return err
 }
 

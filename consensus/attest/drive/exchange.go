@@ -23,7 +23,7 @@ const (
 	servedMax = perRegionMax * documents.RegionsMax
 )
 
-func (d *Driver) serve() (*p2p.Server, error) {
+func (d *Driver) serve() *p2p.Server {
 	return p2p.Serve(d.cfg.Host, d.cfg.Access, p2p.ProtocolAttest, p2p.Limits{RequestBytesMax: frameBytesMax, ResponseBytesMax: frameBytesMax,
 		ConcurrentMax: servedMax, PerPeerMax: perRegionMax, PerRegionMax: perRegionMax, PerPeerPerSecond: perPeerPerSecond, PerPeerBurst: perPeerBurst, Timeout: exchangeTimeout},
 		func(ctx context.Context, from peer.ID, request *attest.Exchange) (*attest.Exchange, error) {
@@ -61,7 +61,6 @@ func (d *Driver) exchange(region string) error {
 	if len(voters) == 0 {
 		return nil
 	}
-	slices.Sort(voters)
 	to := voters[d.turns[region]%len(voters)]
 	d.turns[region]++
 	request, err := d.machine.Exchange(region)

@@ -10,7 +10,6 @@ import (
 const metricsPrefix = "bizra_attest"
 
 type metrics struct {
-	*instrument.Set
 	latency   prometheus.Histogram
 	alarms    *prometheus.CounterVec // by kind
 	exchanges *prometheus.CounterVec // by outcome
@@ -20,7 +19,7 @@ type metrics struct {
 func newMetrics(registry prometheus.Registerer, status func() attest.Status) *metrics {
 	s := instrument.New(registry, metricsPrefix, nil)
 	instrument.Register(s, prometheus.Collector(newStatusMetrics(status)))
-	m := &metrics{Set: s,
+	m := &metrics{
 		latency: s.Histogram("certificate_seconds", "Time from a majority of this region's voters agreeing on a seal until its certificate was applied.",
 			[]float64{.025, .05, .1, .15, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}),
 		alarms:    s.Counters("alarms_total", "Alarms for operators: evidence, contradicting certificates, refusals.", "kind"),

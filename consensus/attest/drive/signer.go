@@ -3,6 +3,7 @@ package drive
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -13,9 +14,9 @@ import (
 
 const signaturesMax = 64 // being made or waiting for the machine
 
-// signer asks the region's signer again when it fails: an SSH agent may be down, or the files of new keys missing. If the keys are outside this
-// process, it signs in the background, since that can take long. Its methods then return [attest.ErrUnsigned] until the signature is there, and the
-// machine asks again.
+// signer wraps the region's signer, whose failures may pass: an SSH agent may be down, or the files of new keys may be missing.
+// If the keys are outside this process, it signs in the background, because that can take long. Its methods return
+// [attest.ErrUnsigned] until they have a signature, and the machine asks again.
 type signer struct {
 	d      *Driver
 	signer attest.Signer
@@ -62,11 +63,7 @@ func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) 
 		return nil, attest.ErrUnsigned
 	}
 	if len(s.signatures) >= signaturesMax {
-		for what, signature := range s.signatures {
-			if signature != nil { // the machine no longer needs it
-				delete(s.signatures, what)
-			}
-		}
+		maps.DeleteFunc(s.signatures, func(_ string, signature []byte) bool { return signature != nil }) // the machine no longer needs them
 		return nil, attest.ErrUnsigned
 	}
 	s.signatures[what] = nil

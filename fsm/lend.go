@@ -1,0 +1,34 @@
+package fsm
+
+import "errors"
+
+// ViewOpener is a state that can be read, such as a [Machine].
+type ViewOpener interface {
+	View() (*View, error)
+}
+
+// WithView calls read with a view of the state, and closes the view afterwards.
+func WithView(state ViewOpener, read func(*View) error) error {
+	v, err := state.View()
+	if err != nil {
+		return err
+	}
+	return errors.Join(read(v), v.Close())
+}
+
+// Query is [WithView] for a function that returns a value.
+func Query[T any](state ViewOpener, read func(*View) (T, error)) (value T, err error) {
+	err = WithView(state, func(v *View) (err error) {
+		value, err = read(v)
+		return err
+	})
+	return value, err
+}
+
+// LastSeal returns the newest seal, or nil if there is none.
+func (v *View) LastSeal() (*Seal, error) {
+	if v.Seals() == 0 {
+		return nil, nil //nolint:nilnil // a ledger without a seal is normal
+	}
+	return v.SealAt(v.Seals() - 1)
+}
