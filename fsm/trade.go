@@ -145,7 +145,7 @@ func (m *Machine) applyTrade(j *judgement) error {
 	}
 	// The market in memory cannot be rolled back, so nothing may refuse the proof after this.
 	did, err := mk.Apply(j.at.log, market.Actor{Owner: j.sender.agent.Owner, Ihsan: j.env.Metadata.IhsanScore}, action)
-	var refusal *market.Refusal
+	var refusal *market.RefusedError
 	switch {
 	case errors.As(err, &refusal):
 		return refuse(refusal.Reason.Code(), string(refusal.Reason))

@@ -37,27 +37,28 @@ type rule struct {
 	subscribers, carries string // for docs/network.md
 }
 
+//nolint:gochecknoglobals // constant
+var rules = [kinds]rule{
+	// A note of six lines with a signature.
+	Checkpoints: {name: "checkpoints", bytesMax: 4 << 10, regionalMesh: true, subscribers: "voters of all regions", carries: "checkpoints to be cosigned"},
+	// One cosignature and its subject.
+	Votes: {name: "votes", perRegion: true, bytesMax: 4 << 10, subscribers: "voters of that region; voters of all regions may publish", carries: "cosignatures for that region"},
+	// A note with 149 signature lines of at most 200 bytes.
+	Certificates: {name: "certificates", bytesMax: 32 << 10, regionalMesh: true, subscribers: "every node", carries: "checkpoints with a quorum of cosignatures"},
+	// An envelope.
+	Patterns: {name: "patterns", bytesMax: 48 << 10, regionalMesh: true, subscribers: "every node", carries: "committed patterns"},
+	Members:  {name: "members", perRegion: true, bytesMax: 1 << 10, subscribers: "voters of that region; its nodes may publish", carries: "heartbeats"},
+	Roster:   {name: "roster", perRegion: true, bytesMax: 48 << 10, subscribers: "nodes of that region", carries: "liveness of the region's nodes, and a summary of the other regions"},
+	Digests:  {name: "digests", bytesMax: 32 << 10, regionalMesh: true, subscribers: "voters of all regions", carries: "liveness of a region's nodes"},
+	// Two notes and a consistency proof.
+	Evidence: {name: "evidence", bytesMax: 16 << 10, subscribers: "every node", carries: "contradicting statements of one region"},
+}
+
 func (k Kind) rule() rule {
-	switch k {
-	case Checkpoints: // a note of six lines with a signature
-		return rule{name: "checkpoints", bytesMax: 4 << 10, regionalMesh: true, subscribers: "voters of all regions", carries: "checkpoints to be cosigned"}
-	case Votes: // one cosignature and its subject
-		return rule{name: "votes", perRegion: true, bytesMax: 4 << 10, subscribers: "voters of that region; voters of all regions may publish", carries: "cosignatures for that region"}
-	case Certificates: // a note with 149 signature lines of at most 200 bytes
-		return rule{name: "certificates", bytesMax: 32 << 10, regionalMesh: true, subscribers: "every node", carries: "checkpoints with a quorum of cosignatures"}
-	case Patterns: // an envelope
-		return rule{name: "patterns", bytesMax: 48 << 10, regionalMesh: true, subscribers: "every node", carries: "committed patterns"}
-	case Members:
-		return rule{name: "members", perRegion: true, bytesMax: 1 << 10, subscribers: "voters of that region; its nodes may publish", carries: "heartbeats"}
-	case Roster:
-		return rule{name: "roster", perRegion: true, bytesMax: 48 << 10, subscribers: "nodes of that region", carries: "liveness of the region's nodes, and a summary of the other regions"}
-	case Digests:
-		return rule{name: "digests", bytesMax: 32 << 10, regionalMesh: true, subscribers: "voters of all regions", carries: "liveness of a region's nodes"}
-	case Evidence: // two notes and a consistency proof
-		return rule{name: "evidence", bytesMax: 16 << 10, subscribers: "every node", carries: "contradicting statements of one region"}
-	default:
+	if k >= kinds {
 		return rule{name: "unknown"}
 	}
+	return rules[k]
 }
 
 // String returns the kind's name in topics, metrics and docs/network.md.

@@ -40,8 +40,8 @@ func stepName(s *fsm.DocumentStep) string {
 	return fmt.Sprintf("%s of version %d, round %d, %x", s.Step, s.Version, s.Round, s.Digest)
 }
 
-// inVain reports whether the same step was just committed without effect. The next call returns false, to allow another attempt.
-func (c *chooser) inVain(s *fsm.DocumentStep) bool {
+// repeatsLast reports whether the same step was just committed without effect. The next call returns false, to allow another attempt.
+func (c *chooser) repeatsLast(s *fsm.DocumentStep) bool {
 	if c.last != stepName(s) {
 		return false
 	}
@@ -79,7 +79,7 @@ func (n *Node) chooseDocument() time.Duration {
 		}
 		return chooseIdle
 	}
-	if c.inVain(s) {
+	if c.repeatsLast(s) {
 		n.log.Warn("this region cannot take the next step towards a new federation document: check that all regions run the same release", "step", stepName(s))
 		return time.Minute
 	}

@@ -39,11 +39,11 @@ func TestDishonestReportHidesNothing(t *testing.T) {
 // TestStepInVain: a refused step is not proposed again at once, because it may contain a document of a megabyte.
 func TestStepInVain(t *testing.T) {
 	c, adopt := &chooser{}, &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1}
-	if c.inVain(adopt) {
+	if c.repeatsLast(adopt) {
 		t.Error("the first attempt counts as one in vain")
 	}
 	c.last = stepName(adopt)
-	if c.inVain(&fsm.DocumentStep{Step: fsm.StepAdopt, Version: 3, Round: 1}) || !c.inVain(adopt) || c.inVain(adopt) {
+	if c.repeatsLast(&fsm.DocumentStep{Step: fsm.StepAdopt, Version: 3, Round: 1}) || !c.repeatsLast(adopt) || c.repeatsLast(adopt) {
 		t.Error("want one pause before the same step, and none before another")
 	}
 }

@@ -67,7 +67,7 @@ func (n *Node) startCopies() {
 		return
 	}
 	copies := follow.NewCopies(follow.CopiesConfig{Host: n.host, Regions: regions, Open: n.openCopy, Discard: func(region string) error { return n.cfg.Env.RemoveStore(n.copyFolder(region)) }, Keep: n.keepCopy, Pause: n.pauseCopy, Peers: n.copyPeers,
-		OnExecuted: n.onCopySealed, OnRefused: n.onCopyRefused, OnOpened: func(region string) { n.onCopySealed(region, nil) }, Standby: n.isStandby(), Fellows: n.votersLeaderFirst, Certified: n.certificates.size,
+		OnExecuted: n.onCopySealed, OnRefused: n.onCopyRefused, OnOpened: func(region string) { n.onCopySealed(region, nil) }, Standby: n.isStandby(), LocalVoters: n.votersLeaderFirst, Certified: n.certificates.size,
 		Wall: n.cfg.Env.Wall, OpenEntries: n.cfg.Memo.OpenEntries, Metrics: n.registry, Logger: n.log})
 	n.copies.Store(copies)
 	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime

@@ -64,7 +64,7 @@ func certify(t *testing.T, r *testregion.Region, seal *fsm.Seal) {
 }
 
 // wantBundle checks that a bundle is valid and returns the verdict.
-func wantBundle(t *testing.T, r *testregion.Region, text []byte, err error) *certificate.Verdict {
+func wantBundle(t *testing.T, r *testregion.Region, text []byte, err error) *certificate.BundleReport {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -17,7 +17,6 @@ import (
 	"github.com/bizra/bizra/activity"
 	"github.com/bizra/bizra/activity/otlp"
 	"github.com/bizra/bizra/api"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/filelimit"
 	"github.com/bizra/bizra/p2p"
@@ -157,7 +156,7 @@ func (n *Node) startActivity() (*activity.Index, error) {
 	n.closers.add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
 	work.Go(func() {
 		last := ""
-		x.Follow(n.ctx, recorded{n}, func(err error) {
+		x.Follow(n.ctx, n.state, func(err error) {
 			if text := err.Error(); !errors.Is(err, errNoState) && text != last { // it tries again every second
 				last = text
 				n.log.Warn("the index of calls is behind the ledger", "error", err)
@@ -177,9 +176,3 @@ func (n *Node) startActivity() (*activity.Index, error) {
 	work.Go(func() { exporter.Run(n.ctx) })
 	return x, nil
 }
-
-type recorded struct{ n *Node }
-
-func (r recorded) View() (*fsm.View, error) { return r.n.state.View() }
-
-func (r recorded) Changed() <-chan struct{} { return r.n.feed.Changed() }

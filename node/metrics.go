@@ -163,7 +163,7 @@ func (m *metrics) committed(proofs int, took time.Duration) {
 	m.commit.Observe(took.Seconds())
 }
 
-func (m *metrics) turnedAway(proofs int) { m.overloaded.Add(float64(proofs)) }
+func (m *metrics) rejected(proofs int) { m.overloaded.Add(float64(proofs)) }
 
 func (m *metrics) snapshotTaken(took time.Duration, err error) {
 	if err != nil {

@@ -167,7 +167,7 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 		return err
 	}
 	r.closers.add(r.host.Close)
-	asker := link.Asker{Host: r.host, Region: r.home.Identity.Region, Timeout: recoveryAskTimeout, OnStatus: func(peer.ID, *link.Status) {}}
+	asker := link.Asker{Host: r.host, Region: r.home.Identity.Region, Timeout: recoveryAskTimeout, OnStatus: func(peer.ID, *link.NodeStatus) {}}
 	voters, err := r.findNodes(join)
 	if err != nil {
 		return err
@@ -260,10 +260,10 @@ func (r *Recovery) findNodes(join []string) (voters int, err error) {
 	case r.Report.Survivor == "":
 		return 0, errors.New("this node is no longer a voter of its region: recover the region on a voter")
 	}
-	book, abroad := p2p.OpenAddressBook(r.home.path(FilePeers), r.log), slices.Concat(slices.Collect(maps.Values(r.otherRegions()))...)
+	book, foreign := p2p.OpenAddressBook(r.home.path(FilePeers), r.log), slices.Concat(slices.Collect(maps.Values(r.otherRegions()))...)
 	for _, id := range book.Peers() {
 		at.AddAddrs(id, book.Addresses(id), peerstore.TempAddrTTL)
-		if !slices.Contains(abroad, id) {
+		if !slices.Contains(foreign, id) {
 			add(id, id.String(), false)
 		}
 	}

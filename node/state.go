@@ -159,6 +159,9 @@ func (s *state) View() (*fsm.View, error) {
 }
 
 // View opens a view. The store stays open until the view is closed.
+// Changed returns a channel that is closed when the ledger changes.
+func (s *state) Changed() <-chan struct{} { return s.node.feed.Changed() }
+
 func (o *sharedMachine) View() (*fsm.View, error) { return o.owner.View() }
 
 // verify checks a state that another voter has sent, before it is installed.

@@ -239,9 +239,9 @@ func (n *Node) reach(ctx context.Context, p peer.ID) (string, error) {
 
 // vital is what another voter says about itself.
 type vital struct {
-	peer         peer.ID
-	*link.Status               // nil if the voter does not answer
-	ahead        time.Duration // how far its clock is ahead
+	peer             peer.ID
+	*link.NodeStatus               // nil if the voter does not answer
+	ahead            time.Duration // how far its clock is ahead
 }
 
 // addVitals adds the status of the other voters to this voter's status.
@@ -252,7 +252,7 @@ func (n *Node) addVitals(ctx context.Context, s *client.Status) {
 	for _, is := range n.vitals.run(ctx, n.otherVoters(), func(p peer.ID) vital { return n.askVital(ctx, p) }) {
 		if i := slices.IndexFunc(s.Voters, func(v client.VoterStatus) bool { return v.PeerID == is.peer.String() }); i >= 0 {
 			v := &s.Voters[i]
-			if v.Silent = is.Status == nil; !v.Silent {
+			if v.Silent = is.NodeStatus == nil; !v.Silent {
 				v.ClockMillis, v.Entries, v.FreeBytes = is.ahead.Milliseconds(), is.Entries, is.FreeBytes
 			}
 		}

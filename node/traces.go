@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	tracedMax     = 1024             // traced proofs that can wait for a certificate
-	tracedWithin  = 10 * time.Minute // then the trace ends without a certificate
-	tracesLookFor = 10 * time.Second // longest time between two checks
+	tracedMax        = 1024             // traced proofs that can wait for a certificate
+	tracedWithin     = 10 * time.Minute // then the trace ends without a certificate
+	tracesCheckEvery = 10 * time.Second // longest time between two checks
 )
 
 // traces follows traced proofs until they have certificates. The methods of a nil *traces do nothing.
@@ -86,7 +86,7 @@ func (t *traces) await(ctx context.Context, outcomes []submit.Outcome) {
 
 // followTraces checks the waiting traces when the ledger changes.
 func (n *Node) followTraces() {
-	tick := time.NewTicker(tracesLookFor)
+	tick := time.NewTicker(tracesCheckEvery)
 	defer tick.Stop()
 	for {
 		changed := n.feed.Changed()

@@ -26,23 +26,7 @@ type versions struct {
 	task  periodic.Task
 	waits waitLog // owned by task
 
-	mu    sync.Mutex
-	known map[peer.ID]int64 // by node
-}
-
-func (v *versions) set(from peer.ID, newest int64) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if v.known == nil {
-		v.known = map[peer.ID]int64{}
-	}
-	v.known[from] = newest
-}
-
-func (v *versions) of(id peer.ID) int64 {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.known[id]
+	known sync.Map // peer.ID to int64
 }
 
 func (n *Node) rules() []fsm.Rules {
@@ -63,7 +47,8 @@ func (n *Node) peerVersions() map[peer.ID]int64 {
 	if r := n.region.Load(); r != nil {
 		for _, s := range r.Configuration().Servers {
 			if id, err := peer.Decode(string(s.ID)); err == nil && id != n.host.ID() {
-				list[id] = n.versions.of(id)
+				known, _ := n.versions.known.Load(id)
+				list[id], _ = known.(int64)
 			}
 		}
 	}
@@ -137,10 +122,10 @@ func (n *Node) updateStateVersion() time.Duration {
 	if s.Newer > 0 {
 		about = "this program"
 	}
-	if tell, _ := n.versions.waits.update(time.Now(), about); tell && s.Newer > 0 {
+	if due, _ := n.versions.waits.update(time.Now(), about); due && s.Newer > 0 {
 		n.log.Warn("other nodes of this region know a newer state version: install their release here before it is activated, or this node will stop",
 			"known_here", s.Known, "known_there", s.Newer)
-	} else if tell {
+	} else if due {
 		n.log.Warn("the next state version waits for nodes that do not know it: install this node's release there",
 			"state_version", s.InForce+1, "release", n.cfg.Version, "waits_for", about)
 	}

@@ -37,7 +37,7 @@ func (n *Node) mayVote(ctx context.Context, last uint64) error {
 	defer cancel()
 	type answer struct {
 		from peer.ID
-		*link.Status
+		*link.NodeStatus
 	}
 	others := n.otherVoters()
 	answers := make(chan answer, len(others))
@@ -54,7 +54,7 @@ func (n *Node) mayVote(ctx context.Context, last uint64) error {
 	}
 	for range others {
 		a := <-answers
-		if a.Status == nil {
+		if a.NodeStatus == nil {
 			continue
 		}
 		switch {
@@ -65,7 +65,7 @@ func (n *Node) mayVote(ctx context.Context, last uint64) error {
 		case a.Role == raft.Leader.String():
 			time.AfterFunc(voteCheckGrace, cancel)
 		}
-		if err := n.checkRecoveries(a.Status); err != nil {
+		if err := n.checkRecoveries(a.NodeStatus); err != nil {
 			return err
 		}
 	}
@@ -76,7 +76,7 @@ func (n *Node) mayVote(ctx context.Context, last uint64) error {
 func (n *Node) otherVoters() []peer.ID { return n.others(n.desiredVoterIDs()) }
 
 // checkRecoveries returns an error if the region continued from another voter's disk without this voter.
-func (n *Node) checkRecoveries(s *link.Status) error {
+func (n *Node) checkRecoveries(s *link.NodeStatus) error {
 	if s.Recoveries > n.recoveries() {
 		return fmt.Errorf("%w. Stop this node and keep its disk, which may have proofs that no other node has. To make it a voter again, create a new home for it and add it (`bizra federation invite`, `bizra voter add`, or `bizra voter replace`)",
 			errAbandoned)
@@ -91,10 +91,10 @@ func (n *Node) recoveries() (times int64) {
 }
 
 // onStatus is called for each status from another node of the region. A voter that a recovery left behind stops at
-// once, even if enough of them are running to form a majority. Only the word of another voter counts, because the
-// survivor is one.
-func (n *Node) onStatus(from peer.ID, s *link.Status) {
-	n.versions.set(from, s.StateVersion)
+// once, even if enough of them are running to form a majority. Only a status from another voter counts, because
+// the survivor is one.
+func (n *Node) onStatus(from peer.ID, s *link.NodeStatus) {
+	n.versions.known.Store(from, s.StateVersion)
 	if n.region.Load() == nil {
 		return // a member learns of a recovery from the ledger
 	}

@@ -28,7 +28,7 @@ type waitLog struct {
 }
 
 // update records why the node cannot serve, or "". It reports whether to log that, and whether a logged wait has just ended.
-func (w *waitLog) update(now time.Time, about string) (tell, over bool) {
+func (w *waitLog) update(now time.Time, about string) (due, over bool) {
 	if about == "" {
 		over = w.logged
 		*w = waitLog{checked: w.checked, began: w.began}
@@ -61,8 +61,8 @@ func (n *Node) logWaiting() {
 			about += string(id)
 		}
 	}
-	switch tell, over := w.update(now, about); {
-	case tell:
+	switch due, over := w.update(now, about); {
+	case due:
 		n.log.Warn("this node cannot serve yet", "reason", reason)
 	case over:
 		n.log.Info("this node can serve", "after", now.Sub(w.began).Round(time.Second))

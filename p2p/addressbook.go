@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -64,12 +65,9 @@ func (b *AddressBook) load() error {
 		return err
 	}
 	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, BookBytesMax+1))
+	text, err := io.ReadAll(io.LimitReader(f, BookBytesMax+1)) // parse refuses a longer file
 	if err != nil {
 		return err
-	}
-	if len(text) > BookBytesMax {
-		return fmt.Errorf("the file is longer than %d bytes", BookBytesMax)
 	}
 	return b.parse(text)
 }
@@ -188,13 +186,9 @@ func (b *AddressBook) entry(p peer.ID) bookEntry {
 	if ok || len(b.peers) < BookPeersMax {
 		return e
 	}
-	var oldest peer.ID
-	for id, other := range b.peers {
-		if oldest == "" || other.seen.Before(b.peers[oldest].seen) || other.seen.Equal(b.peers[oldest].seen) && id < oldest {
-			oldest = id
-		}
-	}
-	delete(b.peers, oldest)
+	delete(b.peers, slices.MinFunc(slices.Collect(maps.Keys(b.peers)), func(x, y peer.ID) int {
+		return cmp.Or(b.peers[x].seen.Compare(b.peers[y].seen), cmp.Compare(x, y))
+	}))
 	return e
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
@@ -72,17 +73,9 @@ func replyOf(err error) reply {
 	}
 }
 
-// truncate returns at most bytesMax bytes of a text. It keeps code points whole and replaces invalid UTF-8.
+// truncate returns at most bytesMax bytes of a text, without invalid UTF-8.
 func truncate(text string, bytesMax int) string {
-	out := make([]rune, 0, min(len(text), bytesMax))
-	n := 0
-	for _, r := range text {
-		if n += len(string(r)); n > bytesMax {
-			break
-		}
-		out = append(out, r)
-	}
-	return string(out)
+	return strings.ToValidUTF8(text[:min(len(text), bytesMax)], "")
 }
 
 // Call sends a request to a peer and reads the response. It connects first if necessary. It ends with ctx or after [CallTimeout]. It
@@ -167,11 +160,10 @@ func (u *unreachable) Unwrap() error { return u.err }
 
 // StreamError translates reset codes into the errors of this package.
 func StreamError(ctx context.Context, err error) error {
-	var reset *network.StreamError
 	switch {
-	case errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamGated:
+	case errors.Is(err, &network.StreamError{ErrorCode: network.StreamGated, Remote: true}):
 		return ErrCallRefused // libp2p's text has only the code of the reset
-	case errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamRateLimited:
+	case errors.Is(err, &network.StreamError{ErrorCode: network.StreamRateLimited, Remote: true}):
 		return ErrBusy
 	case ctx.Err() != nil:
 		return fmt.Errorf("%w: %w", ctx.Err(), err)

@@ -133,15 +133,12 @@ type ForeignVoter struct {
 }
 
 // ForeignRegions returns all other regions in the document, in its order.
-func (a *Access) ForeignRegions() []string {
-	l := a.listed.Load()
-	if l == nil {
-		return nil
-	}
-	var names []string
-	for i := range l.document.Regions {
-		if name := l.document.Regions[i].Name; name != a.cfg.Region {
-			names = append(names, name)
+func (a *Access) ForeignRegions() (names []string) {
+	if d := a.Document(); d != nil {
+		for i := range d.Regions {
+			if d.Regions[i].Name != a.cfg.Region {
+				names = append(names, d.Regions[i].Name)
+			}
 		}
 	}
 	return names

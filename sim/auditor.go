@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -37,7 +38,7 @@ type Auditor struct {
 	recent     []report.Event                      // the last ones, at most recentMax
 	alarms     map[attest.AlarmKind]map[string]int // by the region that they are about
 	sizes      map[string]int64                    // of the regions' ledgers at their newest seal
-	observe    observer                            // may be nil
+	observe    atomic.Pointer[observer]
 }
 
 // observer receives what nodes report: a result or a certificate.
@@ -108,18 +109,11 @@ func (a *Auditor) ledgerSize(region string) int64 {
 }
 
 // setObserver sets the function that receives everything that nodes report.
-func (a *Auditor) setObserver(o observer) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.observe = o
-}
+func (a *Auditor) setObserver(o observer) { a.observe.Store(&o) }
 
 func (a *Auditor) report(n *Node, res *fsm.Result, l *attest.NewCertificate) {
-	a.mu.Lock()
-	observe := a.observe
-	a.mu.Unlock()
-	if observe != nil {
-		observe(n, res, l)
+	if observe := a.observe.Load(); observe != nil {
+		(*observe)(n, res, l)
 	}
 }
 
@@ -165,8 +159,8 @@ func (a *Auditor) acknowledged(x acknowledged) {
 
 // Certified returns how many entries of a region the newest certificate covers.
 func (a *Auditor) Certified(region string) (newest int64) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	a.contradiction.mu.Lock()
+	defer a.contradiction.mu.Unlock()
 	for size := range a.contradiction.certified[region] {
 		newest = max(newest, size)
 	}

@@ -54,12 +54,12 @@ func TestTheAuditorFinds(t *testing.T) {
 		}},
 		{"a certificate on the way that re-execution refuses", InvariantContradiction, "re-execution gives", func(t *testing.T, w *World, last *fsm.Seal) {
 			w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
-			w.Auditor.mu.Lock()
+			w.Auditor.contradiction.mu.Lock()
 			c := w.Auditor.contradiction.certified["a"][last.Size]
 			c.body = append([]byte(nil), c.body...)
 			c.body[len(c.body)-3] ^= 1
 			w.Auditor.contradiction.certified["a"][last.Size] = c
-			w.Auditor.mu.Unlock()
+			w.Auditor.contradiction.mu.Unlock()
 		}},
 		{"a voter of another state", InvariantStates, "at seal", func(_ *testing.T, w *World, last *fsm.Seal) {
 			other := *last

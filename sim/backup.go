@@ -33,19 +33,13 @@ func copyLog(from *raft.InmemStore) (*raft.InmemStore, error) {
 			return nil, fmt.Errorf("copy log entry %d: %w", i, err)
 		}
 	}
+	// A store in memory fails only for a missing key, and Raft treats that like the zero value.
 	for _, k := range []string{"CurrentTerm", "LastVoteTerm"} {
-		if n, err := from.GetUint64([]byte(k)); err == nil {
-			if err := to.SetUint64([]byte(k), n); err != nil {
-				return nil, err
-			}
-		}
+		n, _ := from.GetUint64([]byte(k))
+		_ = to.SetUint64([]byte(k), n)
 	}
-	if v, err := from.Get([]byte("LastVoteCand")); err == nil {
-		if err := to.Set([]byte("LastVoteCand"), v); err != nil {
-			return nil, err
-		}
-	}
-	return to, nil
+	candidate, _ := from.Get([]byte("LastVoteCand"))
+	return to, to.Set([]byte("LastVoteCand"), candidate)
 }
 
 // backup copies the disk of a stopped node.

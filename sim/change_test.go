@@ -155,14 +155,16 @@ func (w *World) join(t *testing.T, name string) {
 
 // forget removes the auditor's records of a region whose ledger has ended, and closes the replica that executed it.
 func (a *Auditor) forget(region string) {
+	a.contradiction.mu.Lock()
+	delete(a.contradiction.certified, region)
+	delete(a.contradiction.doubled, region)
+	a.contradiction.mu.Unlock()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if m := a.reexecution.replicas[region]; m != nil {
 		_ = m.Close()
 	}
 	delete(a.reexecution.replicas, region)
-	delete(a.contradiction.certified, region)
-	delete(a.contradiction.doubled, region)
 	delete(a.states.sealed, region)
 	delete(a.survival.proofs, region)
 	delete(a.sizes, region)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -17,7 +18,7 @@ import (
 // must be equal. Otherwise the shorter one must cover a prefix of the ledger under the longer one.
 type contradiction struct {
 	promise
-	// The fields below are protected by the auditor's mutex.
+	mu        sync.Mutex                        // guards the fields below
 	certified map[string]map[int64]certified    // by region and size
 	newestAt  time.Duration                     // when a node first learned of the newest one
 	doubled   map[string]int                    // by region: certificates that contradict another one of the same size
@@ -31,52 +32,39 @@ type certified struct {
 
 // learned checks a certificate that a node reports.
 func (c *contradiction) learned(n *Node, l attest.NewCertificate) {
-	c.auditor.mu.Lock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	cp := c.verified[string(l.Note)]
-	c.auditor.mu.Unlock()
 	if cp == nil {
 		var err error
 		if cp, _, err = certificate.Verify(l.Note, c.auditor.world.documentOf(l.Note)); err != nil {
 			c.violated("%s accepted an invalid certificate of %s: %w", n.Name(), l.Origin, err)
 			return
 		}
-		c.auditor.mu.Lock()
 		c.verified[string(l.Note)] = cp
-		c.auditor.mu.Unlock()
 	}
 	if cp.Region() != l.Origin || cp.Size != l.Size {
 		c.violated("%s accepted a certificate as one of %s with %d entries, but it is for something else", n.Name(), l.Origin, l.Size)
 		return
 	}
 	c.checks.Add(1)
-	c.auditor.mu.Lock()
-	if c.certified[l.Origin] == nil {
-		c.certified[l.Origin] = map[int64]certified{}
-	}
-	was, ok := c.certified[l.Origin][cp.Size]
 	body := cp.Body()
-	if !ok {
-		c.certified[l.Origin][cp.Size] = certified{l.Note, body, cp.Root}
+	first := getOrMake(c.certified, l.Origin, cp.Size, func() certified {
 		c.newestAt = c.auditor.age()
-	}
-	contradicts := ok && !bytes.Equal(was.body, body)
-	if contradicts {
-		c.doubled[l.Origin]++
-	}
-	c.auditor.mu.Unlock()
-	switch {
-	case !ok:
 		c.auditor.Note("%s received a certificate of %s with %d entries", n.Name(), l.Origin, cp.Size)
-	case contradicts:
-		c.violated("two certificates of %s with %d entries contradict each other: %q and %q", l.Origin, cp.Size, was.body, body)
+		return certified{l.Note, body, cp.Root}
+	})
+	if !bytes.Equal(first.body, body) {
+		c.doubled[l.Origin]++
+		c.violated("two certificates of %s with %d entries contradict each other: %q and %q", l.Origin, cp.Size, first.body, body)
 	}
 }
 
 // prefixes compares all certificates of a region up to a size with a certified ledger of that size or more.
 func (c *contradiction) prefixes(region string, size int64, root func(size int64) (ledger.Hash, error)) error {
-	c.auditor.mu.Lock()
+	c.mu.Lock()
 	list := maps.Clone(c.certified[region])
-	c.auditor.mu.Unlock()
+	c.mu.Unlock()
 	for at, x := range list {
 		if at > size {
 			continue
@@ -95,16 +83,16 @@ func (c *contradiction) prefixes(region string, size int64, root func(size int64
 
 // of returns the certificate of a region with the given size.
 func (c *contradiction) of(region string, size int64) (certified, bool) {
-	c.auditor.mu.Lock()
-	defer c.auditor.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	x, ok := c.certified[region][size]
 	return x, ok
 }
 
 // some returns up to most certificates: those of the first region, newest first, then those of the next one.
 func (c *contradiction) some(most int) (list []certified) {
-	c.auditor.mu.Lock()
-	defer c.auditor.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, region := range c.auditor.world.names {
 		for _, size := range slices.Backward(slices.Sorted(maps.Keys(c.certified[region]))) {
 			if len(list) == most {
@@ -118,14 +106,14 @@ func (c *contradiction) some(most int) (list []certified) {
 
 // newest returns when a node first learned of the newest certificate, as time since the world began.
 func (c *contradiction) newest() time.Duration {
-	c.auditor.mu.Lock()
-	defer c.auditor.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	return c.newestAt
 }
 
 // count returns how many different checkpoints of a region were certified.
 func (c *contradiction) count(region string) int {
-	c.auditor.mu.Lock()
-	defer c.auditor.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	return len(c.certified[region]) + c.doubled[region]
 }

@@ -101,17 +101,11 @@ func (s *states) seal(n *Node, region string, seal *fsm.Seal) {
 	if n.liar.Load() != nil {
 		return
 	}
+	body, first := seal.Body(), false
 	s.auditor.mu.Lock()
-	if s.sealed[region] == nil {
-		s.sealed[region] = map[int64][]byte{}
-	}
-	body := seal.Body()
-	was, ok := s.sealed[region][seal.Number]
-	if !ok {
-		s.sealed[region][seal.Number] = body
-	}
+	was := getOrMake(s.sealed, region, seal.Number, func() []byte { first = true; return body })
 	s.auditor.mu.Unlock()
-	if !ok {
+	if first {
 		return
 	}
 	s.checks.Add(1)

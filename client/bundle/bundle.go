@@ -22,7 +22,7 @@ var ErrDocument = errors.New("not the federation document that is trusted")
 var ErrNotValid = certificate.ErrNotValid
 
 // Verdict has the result of each step of a check.
-type Verdict = certificate.Verdict
+type Verdict = certificate.BundleReport
 
 // Trust is a federation document that the caller trusts.
 type Trust struct{ document *federation.Document }

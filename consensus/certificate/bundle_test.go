@@ -46,7 +46,7 @@ func (k *kept) text(t testing.TB, change func(*certificate.Bundle)) []byte {
 	return must[[]byte](t)(b.Marshal())
 }
 
-func names(v *certificate.Verdict) string {
+func names(v *certificate.BundleReport) string {
 	var b strings.Builder
 	for _, s := range v.Steps {
 		fmt.Fprintf(&b, "%s %s, ", s.Name, s.Status)

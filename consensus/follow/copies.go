@@ -86,8 +86,8 @@ type CopiesConfig struct {
 	OnOpened func(region string)
 	// Standby starts the copies as standbys; see [Copies.SetStandby].
 	Standby bool
-	// Fellows lists the other voters of this node's region, the leader first. Standbys are updated from them.
-	Fellows func() []peer.ID
+	// LocalVoters lists the other voters of this node's region, the leader first. Standbys are updated from them.
+	LocalVoters func() []peer.ID
 	// Certified returns the number of a region's entries that are known to be certified. A standby with
 	// fewer entries is updated. It must not block.
 	Certified   func(region string) int64
@@ -97,7 +97,7 @@ type CopiesConfig struct {
 	Logger      *slog.Logger
 
 	open     func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
-	asideFor time.Duration                                        // changed by tests
+	avoidFor time.Duration                                        // changed by tests
 }
 
 const (

@@ -217,7 +217,7 @@ func TestACopyOfAForkIsBuiltAnewNotTooOften(t *testing.T) {
 		forks := []*origin{o.fork(10).grow(30), o.fork(15).grow(50)}
 		n.add("a1", serves(o.server()))
 		d := newDisks(fed)
-		s := startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) { c.asideFor = time.Second })
+		s := startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) { c.avoidFor = time.Second })
 		synctest.Wait()
 		copied(t, o, s.Of("a"))
 		// The region returns another ledger at each request.
@@ -229,7 +229,7 @@ func TestACopyOfAForkIsBuiltAnewNotTooOften(t *testing.T) {
 			return serves(forks[turn%2].server())(ctx, st)
 		})
 		closeCopies(t, s)
-		s = startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) { c.asideFor = time.Second })
+		s = startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) { c.avoidFor = time.Second })
 		pass(10 * time.Hour)
 		if _, discarded := d.count("a"); discarded < 5 || discarded > 17 {
 			t.Errorf("discarded %d times in ten hours", discarded)

@@ -60,7 +60,7 @@ type Copy struct {
 
 // CopyStatus describes a copy.
 type CopyStatus struct {
-	Status
+	FollowerStatus
 	Region  string
 	Open    bool
 	Standby bool      // it is updated now and then instead of following its region; see [Copies.SetStandby]
@@ -89,7 +89,7 @@ func (c *Copy) Status() CopyStatus {
 	c.mu.Unlock()
 	st.Standby = c.set.standby.Load()
 	if f != nil {
-		st.Status = f.Status()
+		st.FollowerStatus = f.Status()
 	}
 	return st
 }
@@ -198,7 +198,7 @@ func (c *Copy) followerConfig(replica CopyReplica) Config {
 		Peers:      func() []peer.ID { return cfg.Peers(c.region) },
 		OnAdvance:  func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
 		OnExecuted: c.executed,
-		asideFor:   cfg.asideFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(cfg.OpenEntries), Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open}
+		avoidFor:   cfg.avoidFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(cfg.OpenEntries), Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open}
 }
 
 // failed records an error and decides what must happen before the copy is used again.

@@ -22,7 +22,7 @@ func (f *Feed) Advance(size int64, sealed bool) {
 	defer f.mu.Unlock()
 	if sealed || size != f.size {
 		for s := range f.senders {
-			s.news(size, sealed)
+			s.notify(size, sealed)
 		}
 	}
 	f.size = size

@@ -70,7 +70,7 @@ type Config struct {
 	Logger      *slog.Logger
 
 	open     func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
-	asideFor time.Duration                                        // changed by tests
+	avoidFor time.Duration                                        // changed by tests
 	once     bool                                                 // return nil when a peer has no more entries, and blame nobody
 }
 
@@ -80,11 +80,11 @@ const (
 	staleAfter  = 30 * time.Second       // maximum age of a peer if there are others
 	retryMin    = 200 * time.Millisecond // before a failed peer is asked again; doubled after each failure
 	retryMax    = 10 * time.Second
-	asideFor    = 5 * time.Minute // how long a peer is avoided that sent something wrong
+	avoidFor    = 5 * time.Minute // how long a peer is avoided that sent something wrong
 )
 
 func (c Config) withDefaults() Config {
-	c.asideFor = cmp.Or(c.asideFor, asideFor)
+	c.avoidFor = cmp.Or(c.avoidFor, avoidFor)
 	c.Logger = c.Logger.With("region", c.Region)
 	if c.open == nil {
 		c.open = func(ctx context.Context, p peer.ID) (Stream, error) {
@@ -110,7 +110,7 @@ type Follower struct {
 	expected atomic.Int64 // size of the region's ledger according to others than the current peer
 
 	mu        sync.Mutex // guards the fields below
-	status    Status
+	status    FollowerStatus
 	currentAt time.Time            // when the replica last had everything that its region had committed, at the earliest; zero if it never had
 	sources   map[peer.ID]struct{} // non-voters that sent entries which no voter has confirmed yet
 }
@@ -125,7 +125,7 @@ type replicaPosition struct {
 // New returns a follower. Call Run to start it.
 func New(cfg Config) (*Follower, error) {
 	cfg = cfg.withDefaults()
-	f := &Follower{cfg: cfg, history: newPeerHistory(cfg.asideFor), sources: make(map[peer.ID]struct{})}
+	f := &Follower{cfg: cfg, history: newPeerHistory(cfg.avoidFor), sources: make(map[peer.ID]struct{})}
 	f.history.suspect(cfg.Suspects, time.Now())
 	if err := f.readPosition(); err != nil {
 		return nil, err
@@ -171,7 +171,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		}
 		var err error
 		next, err = f.followOrReturn(ctx, p)
-		f.set(func(s *Status) { s.Peer, s.Following, s.Votes = "", false, false })
+		f.set(func(s *FollowerStatus) { s.Peer, s.Following, s.Votes = "", false, false })
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -209,7 +209,7 @@ func (f *Follower) leave(p peer.ID, err error) error {
 		why = &fault{reason: leftNetwork, err: err}
 	}
 	f.metrics.left.WithLabelValues(why.reason).Inc()
-	f.set(func(s *Status) {
+	f.set(func(s *FollowerStatus) {
 		s.LastError = fmt.Sprintf("%v: %s", p, cut(why.Error()))
 		if why.lie() {
 			s.Refused = s.LastError
@@ -243,7 +243,7 @@ func (f *Follower) leave(p peer.ID, err error) error {
 		return &forked{agree, len(voters), f.at.size, why.err}
 	}
 	err = fmt.Errorf("%w: %d of %d voters agree on what it refuses at entry %d, seal %d: %w", ErrDiverged, agree, len(voters), f.at.size, f.at.seals, why.err)
-	f.set(func(s *Status) { s.Diverged = err.Error() })
+	f.set(func(s *FollowerStatus) { s.Diverged = err.Error() })
 	f.cfg.Logger.Error("stopped following because the replica has diverged; nothing was removed. If this program is older than that of other nodes, update it. Otherwise start the node with an empty home",
 		"error", err)
 	return err

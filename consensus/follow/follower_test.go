@@ -48,13 +48,13 @@ func TestFollowerCatchesUpAndThenFollowsAtOnce(t *testing.T) {
 		sameAs(t, o, r.replica)
 		for range 5 {
 			o.grow(1)
-			pass(apart)
+			pass(frameInterval)
 			sameAs(t, o, r.replica)
 		}
 		o.seal()
 		synctest.Wait()
 		sameAs(t, o, r.replica)
-		if d := time.Since(began); d != 5*apart {
+		if d := time.Since(began); d != 5*frameInterval {
 			t.Fatalf("following took %v of virtual time: something waited", d)
 		}
 		s := r.f.Status()

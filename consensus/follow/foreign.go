@@ -106,7 +106,7 @@ func (f *Follower) times(parsed []*fsm.Entry, fr *frame) (int, error) {
 // waitEarly records that the next entry is early, and returns the time to wait.
 func (f *Follower) waitEarly(e *early) time.Duration {
 	f.metrics.early.Inc()
-	f.set(func(s *Status) { s.EarlyUntil = e.until })
+	f.set(func(s *FollowerStatus) { s.EarlyUntil = e.until })
 	return min(max(e.until.Sub(f.cfg.Wall()), 0), earlyMax)
 }
 

@@ -64,12 +64,12 @@ type candidate struct {
 
 // peerHistory remembers which peers failed or lied.
 type peerHistory struct {
-	asideFor time.Duration
+	avoidFor time.Duration
 	known    map[peer.ID]*candidate
 }
 
-func newPeerHistory(asideFor time.Duration) *peerHistory {
-	return &peerHistory{asideFor: asideFor, known: make(map[peer.ID]*candidate)}
+func newPeerHistory(avoidFor time.Duration) *peerHistory {
+	return &peerHistory{avoidFor: avoidFor, known: make(map[peer.ID]*candidate)}
 }
 
 func (h *peerHistory) choose(peers []peer.ID, now time.Time) (p peer.ID, wait time.Duration) {
@@ -97,7 +97,7 @@ func (h *peerHistory) suspect(peers []peer.ID, now time.Time) {
 // keep forgets peers that are no longer listed, except suspects.
 func (h *peerHistory) keep(peers []peer.ID, now time.Time) {
 	maps.DeleteFunc(h.known, func(p peer.ID, c *candidate) bool {
-		return c.notBefore.Sub(now) <= h.asideFor && !slices.Contains(peers, p)
+		return c.notBefore.Sub(now) <= h.avoidFor && !slices.Contains(peers, p)
 	})
 }
 
@@ -116,7 +116,7 @@ func (h *peerHistory) left(p peer.ID, why *fault, now time.Time) (repeated bool)
 	if why.claim != nil {
 		c.claim = why.claim
 	}
-	wait := h.asideFor
+	wait := h.avoidFor
 	if !why.lie() {
 		wait = periodic.Backoff(retryMin, retryMax, c.failures)
 	}

@@ -20,7 +20,7 @@ func TestPausedCopy(t *testing.T) {
 			size := func() int64 { return int64(len(o.entries())) }
 			var full atomic.Bool
 			s := startCopies(t, newDisks(openFed()), &abroad{}, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) {
-				c.Standby, c.Fellows, c.Certified = standby, func() []peer.ID { return nil }, func(string) int64 { return size() }
+				c.Standby, c.LocalVoters, c.Certified = standby, func() []peer.ID { return nil }, func(string) int64 { return size() }
 				c.Pause = func(string) string {
 					if full.Load() {
 						return "the disk is full"

@@ -45,16 +45,16 @@ type followerMetrics struct {
 	refused *prometheus.CounterVec // by code, of a closed set
 }
 
-func newFollowerMetrics(cfg *Config, status func() Status) *followerMetrics {
+func newFollowerMetrics(cfg *Config, status func() FollowerStatus) *followerMetrics {
 	s := instrument.New(cfg.Metrics, "bizra_follow", of(cfg.Region))
-	gauge := func(name, help string, value func(Status) float64) {
+	gauge := func(name, help string, value func(FollowerStatus) float64) {
 		s.GaugeFunc(name, help, func() float64 { return value(status()) })
 	}
-	gauge("size_entries", "Entries of the replica.", func(s Status) float64 { return float64(s.Size) })
-	gauge("lag_entries", "Entries that the replica lacked at the last message from the followed peer.", func(s Status) float64 { return float64(s.LagEntries) })
-	gauge("lag_seconds", "Log time by which the followed peer was ahead at its last message.", func(s Status) float64 { return float64(s.LagMillis) / 1000 })
-	gauge("age_seconds", "Longest possible time since the replica had everything that the region had committed.", func(s Status) float64 { return s.Age.Seconds() })
-	gauge("diverged", "1 if the replica diverged and the follower stopped.", func(s Status) float64 { return instrument.Bool(s.Diverged != "") })
+	gauge("size_entries", "Entries of the replica.", func(s FollowerStatus) float64 { return float64(s.Size) })
+	gauge("lag_entries", "Entries that the replica lacked at the last message from the followed peer.", func(s FollowerStatus) float64 { return float64(s.LagEntries) })
+	gauge("lag_seconds", "Log time by which the followed peer was ahead at its last message.", func(s FollowerStatus) float64 { return float64(s.LagMillis) / 1000 })
+	gauge("age_seconds", "Longest possible time since the replica had everything that the region had committed.", func(s FollowerStatus) float64 { return s.Age.Seconds() })
+	gauge("diverged", "1 if the replica diverged and the follower stopped.", func(s FollowerStatus) float64 { return instrument.Bool(s.Diverged != "") })
 	return &followerMetrics{Set: s,
 		count:   s.Counter("entries_total", "Entries taken from peers and re-executed."),
 		bytes:   s.Counter("bytes_total", "Bytes of entries taken from peers."),

@@ -16,14 +16,14 @@ import (
 // sender sends entries and seals to a follower. Most streams are idle most of the time, so it is a [periodic.Task] and needs no goroutine
 // while it waits.
 type sender struct {
-	srv    *Server
-	stream Stream
-	src    Source
-	abroad bool // the follower is in another region
-	once   bool // end the stream when there is no more to send
-	task   periodic.Task
-	last   atomic.Int64 // when the last run with news began, in Unix nanoseconds
-	sent   atomic.Int64 // entries that the follower has
+	srv     *Server
+	stream  Stream
+	src     Source
+	foreign bool // the follower is in another region
+	once    bool // end the stream when there is no more to send
+	task    periodic.Task
+	last    atomic.Int64 // when the last run with news began, in Unix nanoseconds
+	sent    atomic.Int64 // entries that the follower has
 
 	// Owned by the task's function.
 	pos  position
@@ -34,7 +34,7 @@ type sender struct {
 }
 
 func (srv *Server) newSender(from peer.ID, s Stream, src Source, want *requestBody) *sender {
-	p := &sender{srv: srv, stream: s, src: src, abroad: srv.cfg.Access != nil && srv.cfg.Access.RegionOf(from) != srv.cfg.Region, once: want.EntriesMax > 0, ended: make(chan struct{}), beat: time.Now(),
+	p := &sender{srv: srv, stream: s, src: src, foreign: srv.cfg.Access != nil && srv.cfg.Access.RegionOf(from) != srv.cfg.Region, once: want.EntriesMax > 0, ended: make(chan struct{}), beat: time.Now(),
 		pos: position{next: want.From, left: ledger.SizeMax, sealsFrom: want.SealsFrom, holds: want.Holds}}
 	p.sent.Store(want.From)
 	if p.once {
@@ -47,24 +47,24 @@ func (srv *Server) newSender(from peer.ID, s Stream, src Source, want *requestBo
 // two entries each. Seals are sent at once, with all entries before them, because other regions must cosign them. After a pause, entries
 // are sent at once, too.
 const (
-	apart       = 50 * time.Millisecond // within the region
-	apartAbroad = time.Second           // to other regions, unless
-	many        = 32                    // entries wait, because they must be executed before the next seal can be cosigned
+	frameInterval        = 50 * time.Millisecond // within the region
+	foreignFrameInterval = time.Second           // to other regions
+	foreignBacklogMax    = 32                    // entries that do not wait that long, because they must be executed before the next seal can be cosigned
 )
 
-func (p *sender) news(size int64, sealed bool) {
-	wait := apart
+func (p *sender) notify(size int64, sealed bool) {
+	wait := frameInterval
 	switch {
 	case sealed:
 		wait = 0
-	case p.abroad && size-p.sent.Load() < many:
-		wait = apartAbroad
+	case p.foreign && size-p.sent.Load() < foreignBacklogMax:
+		wait = foreignFrameInterval
 	}
 	p.task.RunWithin(min(wait, max(0, wait-time.Since(time.Unix(0, p.last.Load())))))
 }
 
-// round sends everything that is new, and returns the time until the next heartbeat.
-func (p *sender) round() time.Duration {
+// sendNew sends everything that is new, and returns the time until the next heartbeat.
+func (p *sender) sendNew() time.Duration {
 	began := time.Now()
 	for {
 		f, err := p.next()
@@ -150,7 +150,7 @@ func (l *frameCache) after(changed <-chan struct{}, pos *position) (m *cachedFra
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, m := range l.made {
-		if m != nil && m.changed == changed && time.Since(m.at) < apart && m.from.same(pos) { // a frame contains the age of the ledger
+		if m != nil && m.changed == changed && time.Since(m.at) < frameInterval && m.from.same(pos) { // a frame contains the age of the ledger
 			return m, false
 		}
 	}

@@ -15,10 +15,10 @@ import (
 // entries at once after a pause or with a seal. Otherwise, entries are sent together, and a small number of them waits longer.
 func TestABusyRegionTellsOfManyEntriesAtOnce(t *testing.T) {
 	for name, c := range map[string]busy{
-		"members":                             {every: 7 * time.Millisecond, entries: 100, late: apart, framesLeast: 12, framesMost: 20},
-		"to another region, one now and then": {abroad: true, every: 170 * time.Millisecond, entries: 30, late: apartAbroad, framesLeast: 6, framesMost: 7},
-		"abroad, many":                        {abroad: true, every: 7 * time.Millisecond, entries: 100, late: many * 7 * time.Millisecond, framesLeast: 4, framesMost: 5},
-		"abroad, very many":                   {abroad: true, every: 970 * time.Microsecond, entries: 500, late: apart, framesLeast: 10, framesMost: 12},
+		"members":                             {every: 7 * time.Millisecond, entries: 100, late: frameInterval, framesLeast: 12, framesMost: 20},
+		"to another region, one now and then": {abroad: true, every: 170 * time.Millisecond, entries: 30, late: foreignFrameInterval, framesLeast: 6, framesMost: 7},
+		"abroad, many":                        {abroad: true, every: 7 * time.Millisecond, entries: 100, late: foreignBacklogMax * 7 * time.Millisecond, framesLeast: 4, framesMost: 5},
+		"abroad, very many":                   {abroad: true, every: 970 * time.Microsecond, entries: 500, late: frameInterval, framesLeast: 10, framesMost: 12},
 	} {
 		t.Run(name, func(t *testing.T) { synctest.Test(t, c.test) })
 	}
@@ -33,7 +33,7 @@ type busy struct {
 }
 
 func (c busy) test(t *testing.T) {
-	const pause = 2 * apartAbroad
+	const pause = 2 * foreignFrameInterval
 	o := newOrigin(t, openFed(), "a")
 	cfg := o.serverConfig()
 	if c.abroad {

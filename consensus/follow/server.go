@@ -19,10 +19,10 @@ import (
 )
 
 var (
-	errSlowReader = errors.New("the follower reads too slowly")
-	errChatter    = errors.New("the follower sent something after its request")
-	errGone       = errors.New("the follower disconnected")
-	errSlowAsker  = errors.New("the request did not arrive in time")
+	errSlowReader  = errors.New("the follower reads too slowly")
+	errExtraData   = errors.New("the follower sent something after its request")
+	errGone        = errors.New("the follower disconnected")
+	errSlowRequest = errors.New("the request did not arrive in time")
 )
 
 // ServerConfig configures a [Server].
@@ -51,7 +51,7 @@ const (
 type Source struct {
 	Lend func(fn func(*fsm.View) error) error // calls fn with a view of the current state, for each frame
 	Feed *Feed                                // advanced after each commit and each seal
-	// Age returns how old this node's knowledge of the region is: 0 for a voter with a leader, [Status.Age] for a member.
+	// Age returns how old this node's knowledge of the region is: 0 for a voter with a leader, [FollowerStatus.Age] for a member.
 	Age func() time.Duration
 }
 
@@ -117,7 +117,7 @@ func (srv *Server) handle(ctx context.Context, from peer.ID, s Stream) error {
 	err := srv.stream(ctx, from, s)
 	srv.metrics.ended.WithLabelValues(endReason(err)).Inc()
 	switch {
-	case errors.Is(err, errSlowReader) || errors.Is(err, errChatter):
+	case errors.Is(err, errSlowReader) || errors.Is(err, errExtraData):
 		srv.cfg.Logger.Warn("stream of entries ended", "peer", from, "error", err)
 	case err != nil:
 		srv.cfg.Logger.Debug("stream of entries ended", "peer", from, "error", err)
@@ -137,7 +137,7 @@ func endReason(err error) string {
 		return no.code
 	case errors.Is(err, errSlowReader):
 		return "slow"
-	case errors.Is(err, errChatter), errors.Is(err, errSlowAsker), errors.Is(err, p2p.ErrFrameMalformed), errors.Is(err, p2p.ErrFrameTooLong), errors.Is(err, p2p.ErrFrameVersion):
+	case errors.Is(err, errExtraData), errors.Is(err, errSlowRequest), errors.Is(err, p2p.ErrFrameMalformed), errors.Is(err, p2p.ErrFrameTooLong), errors.Is(err, p2p.ErrFrameVersion):
 		return refusedMalformed
 	default:
 		return "gone"
@@ -158,7 +158,7 @@ func (srv *Server) stream(ctx context.Context, from peer.ID, s Stream) error {
 	}
 	p := srv.newSender(from, s, src, want)
 	unsubscribe := src.Feed.subscribe(p)
-	p.task.Start(0, p.round)
+	p.task.Start(0, p.sendNew)
 	left := awaitLeave(s)
 	if left == nil {
 		select {
@@ -192,7 +192,7 @@ func awaitLeave(s Stream) error {
 	var b [1]byte
 	switch n, err := s.Read(b[:]); {
 	case n > 0:
-		return errChatter
+		return errExtraData
 	case err != nil && !errors.Is(err, io.EOF):
 		return errGone
 	default:
@@ -204,7 +204,7 @@ func (srv *Server) request(s Stream) (*requestBody, error) {
 	slow := time.AfterFunc(requestTimeout, func() { _ = s.Reset() })
 	want, err := readRequest(s)
 	if !slow.Stop() {
-		return nil, errSlowAsker
+		return nil, errSlowRequest
 	}
 	return want, err
 }

@@ -281,13 +281,13 @@ func TestServerCutsOffWhoAbusesIt(t *testing.T) {
 				<-time.After(time.Second)
 			}
 		}, errSlowReader, 10 * time.Second},
-		{"asks nothing", func(*testing.T, *pipe) {}, errSlowAsker, 5 * time.Second},
+		{"asks nothing", func(*testing.T, *pipe) {}, errSlowRequest, 5 * time.Second},
 		{"asks slowly", func(t *testing.T, s *pipe) {
 			for _, b := range []byte{0, 0, 0, 90, 1, 0xa2} {
 				_, _ = s.Write([]byte{b})
 				<-time.After(2 * time.Second)
 			}
-		}, errSlowAsker, 5 * time.Second},
+		}, errSlowRequest, 5 * time.Second},
 		{"asks too much", func(t *testing.T, s *pipe) {
 			_, _ = s.Write([]byte{0, 0, 4, 1})
 		}, p2p.ErrFrameTooLong, 0},
@@ -297,7 +297,7 @@ func TestServerCutsOffWhoAbusesIt(t *testing.T) {
 		{"keeps talking", func(t *testing.T, s *pipe) {
 			_ = writeRequest(s, &requestBody{Region: "a"})
 			_, _ = s.Write([]byte{1})
-		}, errChatter, 0},
+		}, errExtraData, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -64,7 +64,7 @@ func newStanding(t *testing.T, n *mesh) *standingBy {
 		return honest(ctx, stream)
 	})
 	s.copies = startCopies(t, s.disks, s.told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) {
-		c.Standby, c.Fellows, c.Certified = true, func() []peer.ID { return []peer.ID{"fellow"} }, func(string) int64 { return s.certified.Load() }
+		c.Standby, c.LocalVoters, c.Certified = true, func() []peer.ID { return []peer.ID{"fellow"} }, func(string) int64 { return s.certified.Load() }
 	})
 	synctest.Wait()
 	return s

@@ -8,8 +8,8 @@ import (
 
 const statusErrorMax = 512
 
-// Status describes a follower.
-type Status struct {
+// FollowerStatus describes a follower.
+type FollowerStatus struct {
 	Peer       peer.ID // the current peer, or ""
 	Votes      bool    // it is a voter of this region, so its entries' signatures are not verified
 	Following  bool    // it has answered
@@ -26,7 +26,7 @@ type Status struct {
 }
 
 // Status returns the follower's status. It is safe for concurrent use.
-func (f *Follower) Status() Status {
+func (f *Follower) Status() FollowerStatus {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := f.status
@@ -34,7 +34,7 @@ func (f *Follower) Status() Status {
 	return s
 }
 
-func (f *Follower) set(change func(*Status)) {
+func (f *Follower) set(change func(*FollowerStatus)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	change(&f.status)

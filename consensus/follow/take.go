@@ -25,7 +25,7 @@ func (f *Follower) follow(ctx context.Context, p peer.ID) error {
 		return leaveReason(err)
 	}
 	votes := f.votes(p)
-	f.set(func(st *Status) { st.Peer, st.Votes = p, votes })
+	f.set(func(st *FollowerStatus) { st.Peer, st.Votes = p, votes })
 	f.lacking, f.document = lack{}, incoming{}
 	if f.began.IsZero() {
 		f.began = time.Now()
@@ -109,7 +109,7 @@ func (f *Follower) takeOne(ctx context.Context, p peer.ID, a *arrival, first boo
 	} else if len(a.frame.Root) > 0 {
 		return outOfOrder("a root that was not requested")
 	}
-	if err := f.takeUp(ctx, p, a); err != nil {
+	if err := f.applyWhenDue(ctx, p, a); err != nil {
 		return err
 	}
 	if f.cfg.once && a.frame.Kind == frameHeartbeat {
@@ -118,8 +118,8 @@ func (f *Follower) takeOne(ctx context.Context, p peer.ID, a *arrival, first boo
 	return nil
 }
 
-// takeUp applies a frame. It waits if entries are a little early.
-func (f *Follower) takeUp(ctx context.Context, p peer.ID, a *arrival) error {
+// applyWhenDue applies a frame. It waits if entries are a little early.
+func (f *Follower) applyWhenDue(ctx context.Context, p peer.ID, a *arrival) error {
 	for {
 		advanced, err := f.apply(a)
 		if advanced {

@@ -58,7 +58,7 @@ func TestNoRegionTakesAnothersVoter(t *testing.T) {
 			s := startCopies(t, disks, told, n, peers)
 			for _, region := range order {
 				origins[region].addVoter("a-4", added.Public(), "/ip4/10.0.0.9/tcp/4")
-				pass(2 * apart)
+				pass(2 * frameInterval)
 			}
 			for restart := range 10 {
 				access := p2p.NewAccess(p2p.AccessConfig{Region: "c", Foreign: s.Voters, Logger: quiet()})
@@ -92,7 +92,7 @@ func TestVotersOfTheLedgerCount(t *testing.T) {
 			t.Fatalf("before: %v", s.Voters())
 		}
 		o.addVoter("a-4", added.Public(), "/ip4/10.0.0.9/tcp/4")
-		pass(apart)
+		pass(frameInterval)
 		if access.Role(id) != p2p.Foreign || access.RegionOf(id) != "a" || access.Allow(id, p2p.ProtocolEntries) != nil || len(access.ForeignVoters("a")) != 4 {
 			t.Errorf("after: %v", s.Voters())
 		}

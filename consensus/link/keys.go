@@ -43,7 +43,11 @@ type RegionKeys struct {
 }
 
 // fit returns an error unless the document lists these keys for the region.
-func (k RegionKeys) fit(r *federation.Region) error {
+func (k RegionKeys) fit(doc *federation.Document, region string) error {
+	r, ok := doc.Region(region)
+	if !ok {
+		return fmt.Errorf("the federation document has no region %q", region)
+	}
 	if k.Log == nil || k.Cosign == nil {
 		return errors.New("a key is missing")
 	}
@@ -197,11 +201,7 @@ func (k *KeySender) check(v StateView, node federation.Key, keys RegionKeys, req
 	if err != nil {
 		return err
 	}
-	r, ok := doc.Region(k.Region)
-	if !ok {
-		return fmt.Errorf("%w: the federation document has no region %q", ErrKeysRefused, k.Region)
-	}
-	if err := keys.fit(r); err != nil {
+	if err := keys.fit(doc, k.Region); err != nil {
 		return fmt.Errorf("%w: %w", ErrKeysRefused, err)
 	}
 	request.Document, request.Entry = doc.Digest(), voters[i].Index
@@ -228,7 +228,7 @@ type KeysConfig struct {
 	Entries func() int64
 	// Home returns what this node's home contains of Raft.
 	Home func() (RaftHome, error)
-	// Own opens the region's keys that this node's home has, for those that cannot be sent. A missing one is nil.
+	// Own opens the region's keys in this node's home. They replace keys that cannot be sent. A missing one is nil.
 	Own func() (RegionKeys, error)
 	// Store writes the keys to disk, readable only by the owner. Storing the same keys again must succeed.
 	Store func(RegionKeys) error
@@ -365,14 +365,10 @@ func (t *keyTaker) checkKeys(keys RegionKeys, request *keysRequest) error {
 	if doc == nil {
 		return errors.New("this node has no federation document yet")
 	}
-	r, ok := doc.Region(t.cfg.Region)
-	if !ok {
-		return fmt.Errorf("this node's federation document has no region %q", t.cfg.Region)
-	}
 	if doc.Digest() != request.Document {
 		return errors.New("the sender has another federation document than this node")
 	}
-	return keys.fit(r)
+	return keys.fit(doc, t.cfg.Region)
 }
 
 // checkEntry checks the entry that makes this node a voter, if its ledger contains it yet.

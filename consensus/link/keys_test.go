@@ -338,7 +338,7 @@ func TestKeysOverTheNetwork(t *testing.T) {
 		Home: func() (RaftHome, error) { return home, nil }, Own: noKeys,
 		Store: func(keys RegionKeys) error {
 			stores.Add(1)
-			return keys.fit(&net.Fed.Document.Regions[0])
+			return keys.fit(net.Fed.Document, "a")
 		},
 		StartAsAdded: func(context.Context, []raft.ServerID) error { starts.Add(1); home = RaftAdded; return nil },
 		Logger:       slog.New(slog.NewTextHandler(&logs, &slog.HandlerOptions{Level: slog.LevelDebug}))})

@@ -61,7 +61,7 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		id := p2p.PeerID(v.NodeKey)
 		founders = append(founders, raft.ServerID(id.String()))
 	}
-	l.asker = &Asker{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *Status) {}}
+	l.asker = &Asker{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
 	l.region, err = region.New(region.Config{Home: l.home, Network: region.HostNetwork(n.Host, n.Access), Founders: founders,
 		Document: net.Fed.Document.Canonical(), OpenState: l.openState, VerifyState: func(context.Context, string, fsm.Progress) (uint64, error) { return 0, nil },
 		AskPeer: l.asker.Peer, Wall: time.Now,

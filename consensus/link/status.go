@@ -43,8 +43,8 @@ func sumOf(number int64, s *fsm.Seal) SealSum {
 	return SealSum{Number: number, Size: s.Size, Body: sha256.Sum256(s.Body())}
 }
 
-// Status is what a node says about itself. It is not verified.
-type Status struct {
+// NodeStatus is what a node says about itself. It is not verified.
+type NodeStatus struct {
 	Version      string       `cbor:"1,keyasint,omitempty"` // of bizra
 	ClockMillis  int64        `cbor:"2,keyasint"`           // Unix time
 	Region       string       `cbor:"3,keyasint"`
@@ -98,7 +98,7 @@ func ServeStatus(h host.Host, a *p2p.Access, cfg StatusConfig) (*p2p.Server, err
 	}
 	return p2p.Serve(h, a, p2p.ProtocolStatus, p2p.Limits{RequestBytesMax: statusRequestBytesMax, ResponseBytesMax: statusResponseBytesMax,
 		Timeout: statusTimeout, PerPeerPerSecond: statusPerPeerPerSec, PerPeerBurst: statusPerPeerBurst},
-		func(ctx context.Context, from peer.ID, request *statusRequest) (*Status, error) {
+		func(ctx context.Context, from peer.ID, request *statusRequest) (*NodeStatus, error) {
 			s, err := cfg.status(ctx, request)
 			if err == nil {
 				s.Acknowledged = cfg.Acknowledged(from)
@@ -113,12 +113,12 @@ func ServeStatus(h host.Host, a *p2p.Access, cfg StatusConfig) (*p2p.Server, err
 		}), nil
 }
 
-func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*Status, error) {
+func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeStatus, error) {
 	if n := max(len(asked.Seals), len(asked.Withheld)); n > SealsAskedMax {
 		return nil, &p2p.Fault{Code: "too-many", Detail: fmt.Sprintf("%d seals requested, at most %d", n, SealsAskedMax)}
 	}
 	r := c.Raft()
-	s := &Status{Version: c.Version, StateVersion: c.StateVersion, Region: c.Region, Recoveries: c.Recoveries(),
+	s := &NodeStatus{Version: c.Version, StateVersion: c.StateVersion, Region: c.Region, Recoveries: c.Recoveries(),
 		Role: r.Role, Phase: r.Phase, AppliedIndex: r.AppliedIndex, Entries: r.Entries, DiskLow: r.DiskLow}
 	if r.Free != nil {
 		s.FreeBytes = r.Free.Bytes
@@ -162,12 +162,12 @@ func sums(v StateView, asked []int64) ([]SealSum, error) {
 type Asker struct {
 	Host     host.Host
 	Region   string
-	Timeout  time.Duration                 // per request; 2 s
-	OnStatus func(from peer.ID, s *Status) // called with every status received
+	Timeout  time.Duration                     // per request; 2 s
+	OnStatus func(from peer.ID, s *NodeStatus) // called with every status received
 }
 
 // Status requests a node's status with the given seals, at most [SealsAskedMax].
-func (a *Asker) Status(ctx context.Context, p peer.ID, seals ...int64) (*Status, error) {
+func (a *Asker) Status(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) {
 	return a.request(ctx, p, &statusRequest{Seals: seals})
 }
 
@@ -183,14 +183,14 @@ func (a *Asker) Reached(ctx context.Context, p peer.ID) (Reached, error) {
 	return *s.Reached, nil
 }
 
-func (a *Asker) request(ctx context.Context, p peer.ID, question *statusRequest) (*Status, error) {
+func (a *Asker) request(ctx context.Context, p peer.ID, question *statusRequest) (*NodeStatus, error) {
 	timeout := cmp.Or(a.Timeout, askTimeout)
 	if question.Reach {
 		timeout = statusTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var s Status
+	var s NodeStatus
 	if err := p2p.CallLimit(ctx, a.Host, p, p2p.ProtocolStatus, statusResponseBytesMax, question, &s); err != nil {
 		return nil, fmt.Errorf("ask %v for its status: %w", p, err)
 	}
@@ -201,7 +201,7 @@ func (a *Asker) request(ctx context.Context, p peer.ID, question *statusRequest)
 	return &s, nil
 }
 
-func (a *Asker) check(p peer.ID, s *Status) error {
+func (a *Asker) check(p peer.ID, s *NodeStatus) error {
 	if s.Region != a.Region {
 		return fmt.Errorf("ask %v for its status: it belongs to region %.63q, not %q", p, s.Region, a.Region)
 	}

@@ -40,7 +40,7 @@ func serveStatus(t *testing.T, n *testhosts.Node, cfg StatusConfig) *Asker {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })
-	return &Asker{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *Status) {}}
+	return &Asker{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
 }
 
 func TestStatusTellsWhatANodeIs(t *testing.T) {
@@ -115,7 +115,7 @@ func TestStatusLimits(t *testing.T) {
 	if _, err := ServeStatus(net.Nodes[0].Host, net.Nodes[0].Access, StatusConfig{Region: "a", Read: m.read, Version: strings.Repeat("v", statusTextBytesMax+1)}); err == nil {
 		t.Error("a version of any length was taken")
 	}
-	for name, s := range map[string]*Status{
+	for name, s := range map[string]*NodeStatus{
 		"another region": {Region: "b"},
 		"too many seals": {Region: "a", Seals: make([]SealSum, statusSealsLast+SealsAskedMax+1)},
 		"a long role":    {Region: "a", Role: strings.Repeat("r", statusTextBytesMax+1)},

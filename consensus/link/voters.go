@@ -53,7 +53,7 @@ type VotersConfig struct {
 	// Read is linearizable. Stale reads what this node has applied.
 	Read, Stale Reader
 	// Ask requests a node's status with a time limit, see [Asker.Status].
-	Ask func(ctx context.Context, p peer.ID, seals ...int64) (*Status, error)
+	Ask func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error)
 	// SendKeys sends a node the region's keys and starts its Raft, see [KeySender.SendKeys].
 	SendKeys func(ctx context.Context, node federation.Key) error
 	// Learn is called repeatedly with the addresses that the ledger lists for a voter. It must not block.

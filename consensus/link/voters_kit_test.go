@@ -220,7 +220,7 @@ func (s seat) readStale(ctx context.Context, fn func(StateView) error) error {
 	return fn(&votersView{voters: stale})
 }
 
-func (s seat) ask(ctx context.Context, p peer.ID, _ ...int64) (*Status, error) {
+func (s seat) ask(ctx context.Context, p peer.ID, _ ...int64) (*NodeStatus, error) {
 	id := raft.ServerID(p.String())
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -230,7 +230,7 @@ func (s seat) ask(ctx context.Context, p peer.ID, _ ...int64) (*Status, error) {
 		s.mu.Lock()
 		return nil, ctx.Err()
 	}
-	st := &Status{Region: "a", AppliedIndex: s.applied[id]}
+	st := &NodeStatus{Region: "a", AppliedIndex: s.applied[id]}
 	if s.keys[id] > 0 || slices.ContainsFunc(s.config, func(o raft.Server) bool { return o.ID == id && o.Suffrage == raft.Voter }) {
 		st.Role = "Follower"
 	}

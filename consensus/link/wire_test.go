@@ -10,11 +10,11 @@ import (
 )
 
 func FuzzStatus(f *testing.F) {
-	testhosts.Seed(f, &Status{}, &Status{Version: "v1", ClockMillis: 1, Region: "a", Role: "Leader", Phase: 3, AppliedIndex: 7, Entries: 8,
+	testhosts.Seed(f, &NodeStatus{}, &NodeStatus{Version: "v1", ClockMillis: 1, Region: "a", Role: "Leader", Phase: 3, AppliedIndex: 7, Entries: 8,
 		Seals: []SealSum{sumFor(1, "x")}, Reached: &Reached{Address: "/ip4/127.0.0.1/tcp/1", Fault: "x"}})
 	a := &Asker{Region: "a"}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		var s Status
+		var s NodeStatus
 		if p2p.Unmarshal(b, &s) != nil || a.check("peer", &s) != nil {
 			return
 		}

@@ -94,7 +94,7 @@ func (r *Region) askClock(ctx context.Context, id raft.ServerID) *clock {
 // checkClock compares this leader's clock with those of its voters, and stores which voter's clock is closest to the
 // median.
 func (r *Region) checkClock(ctx context.Context) error {
-	look := r.sampleClock() // first, so that a clock change during the requests is detected later
+	sample := r.sampleClock() // first, so that a clock change during the requests is detected later
 	clocks := r.askClocks(ctx)
 	offsets := make([]time.Duration, 0, len(clocks)+1)
 	for _, c := range clocks {
@@ -102,8 +102,8 @@ func (r *Region) checkClock(ctx context.Context) error {
 	}
 	// If this clock was changed, its old time counts as another clock. With only one other voter, the two then
 	// decide.
-	if base, ok := r.lastGoodClock.Load().(clockSample); ok && base.jumped(look).Abs() > clockJumpMax {
-		offsets = append(offsets, -base.jumped(look))
+	if base, ok := r.lastGoodClock.Load().(clockSample); ok && base.jumped(sample).Abs() > clockJumpMax {
+		offsets = append(offsets, -base.jumped(sample))
 	}
 	offset := clockOffset(offsets)
 	if len(clocks) > 0 {
@@ -111,7 +111,7 @@ func (r *Region) checkClock(ctx context.Context) error {
 	}
 	if offset.Abs() <= clockOffMax {
 		r.cfg.Hooks.ClockOff(0)
-		r.lastGoodClock.Store(look)
+		r.lastGoodClock.Store(sample)
 		return nil
 	}
 	r.cfg.Hooks.ClockOff(-offset)
@@ -121,18 +121,18 @@ func (r *Region) checkClock(ctx context.Context) error {
 
 func (r *Region) clocksText(clocks []clock) string {
 	now := r.cfg.Wall()
-	told := "here it is " + now.UTC().Format(time.RFC3339)
+	text := "here it is " + now.UTC().Format(time.RFC3339)
 	for _, c := range clocks {
-		told += fmt.Sprintf(", on %s %s", c.of, now.Add(c.ahead).UTC().Format(time.RFC3339))
+		text += fmt.Sprintf(", on %s %s", c.of, now.Add(c.ahead).UTC().Format(time.RFC3339))
 	}
-	return told
+	return text
 }
 
 // clockSteady reports whether the wall clock was not changed since the last good comparison. If it was changed, the
 // leader compares it again at once.
 func (r *Region) clockSteady() bool {
-	look, ok := r.lastGoodClock.Load().(clockSample)
-	if ok && look.jumped(r.sampleClock()).Abs() <= clockJumpMax {
+	sample, ok := r.lastGoodClock.Load().(clockSample)
+	if ok && sample.jumped(r.sampleClock()).Abs() <= clockJumpMax {
 		return true
 	}
 	periodic.Wake(r.clockCh)
@@ -142,6 +142,6 @@ func (r *Region) clockSteady() bool {
 // stampMillis returns the time for a log entry: the wall clock at the last good comparison plus the time since then.
 // A change of the wall clock therefore has no effect before the next comparison.
 func (r *Region) stampMillis() int64 {
-	look, _ := r.lastGoodClock.Load().(clockSample) // set before the gate opens
-	return look.wall.Add(time.Since(look.monotonic)).UnixMilli()
+	sample, _ := r.lastGoodClock.Load().(clockSample) // set before the gate opens
+	return sample.wall.Add(time.Since(sample.monotonic)).UnixMilli()
 }

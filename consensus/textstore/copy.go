@@ -29,10 +29,7 @@ func (s *Store) LinkTo(dir string) error {
 }
 
 func copies(dir string) (paths []string, err error) {
-	files, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
+	files, err := readDir(dir)
 	for _, f := range files {
 		if strings.HasPrefix(f.Name(), copyPrefix) {
 			paths = append(paths, filepath.Join(dir, f.Name()))
@@ -70,10 +67,7 @@ func (s *Store) addFile(path string) error {
 
 // CopyFrom adds the texts of the store in another directory, like [Store.Add]. It does not change that store.
 func (s *Store) CopyFrom(dir string) error {
-	files, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
+	files, err := readDir(dir)
 	for _, f := range files {
 		if _, is := parseName(f.Name()); is && err == nil {
 			err = s.addFile(filepath.Join(dir, f.Name()))
@@ -140,10 +134,7 @@ func discard(own, path string) error {
 // owns reports whether the store in dir has a link to the file. If it cannot tell, it returns true, so that no text of the store is
 // overwritten.
 func owns(dir string, file fs.FileInfo) (bool, error) {
-	files, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
+	files, err := readDir(dir)
 	for _, f := range files {
 		own, err := f.Info()
 		if err != nil || os.SameFile(own, file) {

@@ -67,10 +67,7 @@ func parseName(name string) (s *segment, ok bool) {
 // Open opens the texts in a directory. The first append makes the directory if it does not exist.
 func Open(dir string) (*Store, error) {
 	s := &Store{dir: dir, erased: erasedBy(nil)}
-	files, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return s, nil
-	}
+	files, err := readDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open the texts: %w", err)
 	}
@@ -95,6 +92,15 @@ func Open(dir string) (*Store, error) {
 		}
 	}
 	return s, nil
+}
+
+// readDir lists a directory. One that does not exist is empty.
+func readDir(dir string) ([]fs.DirEntry, error) {
+	files, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return files, err
 }
 
 func (s *Store) path(one *segment) string { return filepath.Join(s.dir, one.name()) }

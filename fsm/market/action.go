@@ -48,8 +48,8 @@ type Grant struct {
 	Amount int64 // micro-credits, at least [Credit]
 }
 
-// Outcome is the result of a step.
-type Outcome struct {
+// StepResult is the result of a step.
+type StepResult struct {
 	Licence int64   // issued, reassessed, bought or released; 0 for [Pay] and [Grant]
 	Paid    int64   // micro-credits that changed hands, without tax
 	Tax     int64   // tax paid by the accounts that the step changed, micro-credits
@@ -57,15 +57,15 @@ type Outcome struct {
 	Revoked []int64 // licences of these accounts whose tax could not be paid
 }
 
-// Apply takes one step at a log time. If the market refuses it, the error is a [*Refusal] and nothing has changed. Other errors are
+// Apply takes one step at a log time. If the market refuses it, the error is a [*RefusedError] and nothing has changed. Other errors are
 // [ErrTime], [ErrEpoch] if an epoch must be settled first, [ErrRecords] and those of the store.
-func (m *Market) Apply(nowMillis int64, by Actor, action Action) (Outcome, error) {
+func (m *Market) Apply(nowMillis int64, by Actor, action Action) (StepResult, error) {
 	s, err := m.begin(nowMillis)
 	if err != nil {
-		return Outcome{}, err
+		return StepResult{}, err
 	}
 	if m.Due(nowMillis) {
-		return Outcome{}, ErrEpoch
+		return StepResult{}, ErrEpoch
 	}
 	err = action.apply(s, by)
 	if err == nil && !s.conserves() {
@@ -76,9 +76,9 @@ func (m *Market) Apply(nowMillis int64, by Actor, action Action) (Outcome, error
 	}
 	if err != nil {
 		if undo := s.restoreValues(); undo != nil {
-			return Outcome{}, undo
+			return StepResult{}, undo
 		}
-		return Outcome{}, err
+		return StepResult{}, err
 	}
 	return s.outcome, s.commit()
 }

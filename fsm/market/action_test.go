@@ -38,7 +38,7 @@ func found(t testing.TB, rules market.Rules) *market.Market {
 func by(owner string) market.Actor { return market.Actor{Owner: owner, Ihsan: 1} }
 
 // must applies an action that the market has to accept.
-func must(t testing.TB, m *market.Market, now int64, actor market.Actor, action market.Action) market.Outcome {
+func must(t testing.TB, m *market.Market, now int64, actor market.Actor, action market.Action) market.StepResult {
 	t.Helper()
 	outcome, err := m.Apply(now, actor, action)
 	if err != nil {
@@ -78,7 +78,7 @@ func balance(t testing.TB, m *market.Market, owner string) int64 {
 
 func wantRefused(t testing.TB, err error, want market.Reason) {
 	t.Helper()
-	var refusal *market.Refusal
+	var refusal *market.RefusedError
 	if !errors.As(err, &refusal) || refusal.Reason != want {
 		t.Errorf("got %v, want a refusal for %s", err, want)
 	}

@@ -36,7 +36,7 @@ func honestName(i int) string { return fmt.Sprintf("honest %06d", i) }
 func tries(t testing.TB, m *market.Market, now int64, actor market.Actor, action market.Action) bool {
 	t.Helper()
 	_, err := m.Apply(now, actor, action)
-	var refusal *market.Refusal
+	var refusal *market.RefusedError
 	if err != nil && !errors.As(err, &refusal) {
 		t.Fatalf("%+v: %v", action, err)
 	}

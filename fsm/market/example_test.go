@@ -30,7 +30,7 @@ func Example() {
 		{lab, market.Reassess{Licence: 1, Price: 500 * market.Credit}}, // too much for one of two holders
 	} {
 		_, err := m.Apply(0, step.by, step.action)
-		var refusal *market.Refusal
+		var refusal *market.RefusedError
 		if errors.As(err, &refusal) {
 			fmt.Println("refused:", refusal.Reason)
 		} else if err != nil {

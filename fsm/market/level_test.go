@@ -190,7 +190,7 @@ func TestHoldersMax(t *testing.T) {
 	}
 	before := m.Gini()
 	_, err = m.Apply(0, Actor{Owner: "one more", Ihsan: 1}, Issue{CPU, 1, ValueMax})
-	if refusal, ok := err.(*Refusal); !ok || refusal.Reason != ReasonHoldersMax { //nolint:errorlint // the documentation promises this type
+	if refusal, ok := err.(*RefusedError); !ok || refusal.Reason != ReasonHoldersMax { //nolint:errorlint // the documentation promises this type
 		t.Errorf("holder %d: %v", HoldersMax+1, err)
 	}
 	if m.Gini() != before {
@@ -208,7 +208,7 @@ func TestLicencesTotalMax(t *testing.T) {
 	m.head.Licences = LicencesTotalMax - 1
 	for i, want := range []Reason{"", ReasonLicencesTotalMax} {
 		_, err := m.Apply(0, Actor{Owner: "one", Ihsan: 1}, Issue{CPU, 1, Credit})
-		var refusal *Refusal
+		var refusal *RefusedError
 		if errors.As(err, &refusal); want == "" && err != nil || want != "" && (refusal == nil || refusal.Reason != want) {
 			t.Errorf("licence %d: %v", LicencesTotalMax+i, err)
 		}

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Errors of the market. After an error other than [Refusal], [ErrTime] and [ErrEpoch], restore the store to its state before the call
+// Errors of the market. After an error other than [RefusedError], [ErrTime] and [ErrEpoch], restore the store to its state before the call
 // and open the market again.
 var (
 	// ErrFounded is returned by [Found] if the store has a market already.

@@ -237,7 +237,7 @@ func (w *world) step(t failer, did tally, actor market.Actor, action market.Acti
 	predicted, sure := w.predict(t, actor.Owner, action)
 	o, err := w.Apply(w.now, actor, action)
 	w.check(t)
-	var refusal *market.Refusal
+	var refusal *market.RefusedError
 	switch {
 	case err == nil:
 		did[fmt.Sprintf("%T", action)]++
@@ -356,7 +356,7 @@ func FuzzSteps(f *testing.F) {
 				market.Buy{Licence: licence, Limit: market.ValueMax, Price: amount}, market.Release{Licence: licence},
 				market.Pay{To: other, Amount: amount}, market.Grant{To: other, Amount: amount * 16},
 			}[steps[0]%6]
-			var refusal *market.Refusal
+			var refusal *market.RefusedError
 			if _, err := w.Apply(w.now, by(owner), action); err != nil && !errors.As(err, &refusal) {
 				t.Fatalf("%+v: %v", action, err)
 			}

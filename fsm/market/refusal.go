@@ -73,11 +73,11 @@ func (r Reason) Code() pci.Code { return cmp.Or(refusals[r].code, pci.RejectInte
 // Sentence explains the reason and says what to do. It is empty for an unknown reason.
 func (r Reason) Sentence() string { return refusals[r].sentence }
 
-// Refusal is the error of a step that the market refuses. The step has changed nothing.
-type Refusal struct{ Reason Reason }
+// RefusedError is the error of a step that the market refuses. The step has changed nothing.
+type RefusedError struct{ Reason Reason }
 
-func (r *Refusal) Error() string {
+func (r *RefusedError) Error() string {
 	return fmt.Sprintf("market: %v: %s", r.Reason.Code(), r.Reason)
 }
 
-func refuse(r Reason) error { return &Refusal{Reason: r} }
+func refuse(r Reason) error { return &RefusedError{Reason: r} }

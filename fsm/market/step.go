@@ -14,7 +14,7 @@ type step struct {
 	head     Head
 	accounts []*account
 	writes   []write // of licences, in order; later ones win
-	outcome  Outcome
+	outcome  StepResult
 	all      []Licence // ascending; set only if all accounts are loaded, when one pass is faster than looking each licence up
 }
 

@@ -36,9 +36,7 @@ type Region struct {
 func New(t testing.TB, fed *testfed.Federation, name string) *Region {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: name})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { _ = m.Close() })
 	r := &Region{Fed: fed, Name: name, Machine: m, Now: Start, t: t, operator: fed.Operator(name, Start)}
 	r.Apply(fsm.EncodeGenesis(r.Now, fed.Document.Canonical()))
@@ -50,9 +48,7 @@ func (r *Region) Apply(data []byte) fsm.Result {
 	r.t.Helper()
 	r.index++
 	results, err := r.Machine.Apply([]fsm.Command{{Index: r.index, Term: 1, Data: data}})
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	must(r.t, err)
 	return results[0]
 }
 
@@ -99,9 +95,7 @@ func (r *Region) Seal() *fsm.Seal {
 func (r *Region) View() *fsm.View {
 	r.t.Helper()
 	v, err := r.Machine.View()
-	if err != nil {
-		r.t.Fatal(err)
-	}
+	must(r.t, err)
 	r.t.Cleanup(func() { _ = v.Close() })
 	return v
 }
@@ -116,13 +110,9 @@ func (r *Region) Certify(seal *fsm.Seal) []byte {
 func Certify(t testing.TB, fed *testfed.Federation, c *checkpoint.Checkpoint) []byte {
 	t.Helper()
 	note, err := checkpoint.Sign(c, fed.LogKeys[c.Region()])
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	cert, err := certificate.Assemble(note, Cosign(t, fed, c), fed.Document)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return cert
 }
 
@@ -136,9 +126,7 @@ func Cosign(t testing.TB, fed *testfed.Federation, c *checkpoint.Checkpoint) map
 			continue
 		}
 		line, err := certificate.Cosign(c.Body(), name, fed.Cosign[name], CosignSeconds)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		lines[name] = line
 	}
 	return lines
@@ -151,16 +139,21 @@ func (r *Region) Bundle(seal *fsm.Seal, index int64, session string) *certificat
 	b := &certificate.Bundle{Certificate: r.Certify(seal)}
 	var err error
 	if session != "" {
-		if b.State, err = r.Machine.ProveSealed(session); err != nil {
-			r.t.Fatal(err)
-		}
+		b.State, err = r.Machine.ProveSealed(session)
+		must(r.t, err)
 		index = b.State.Index
 	}
-	if b.Entry, err = certificate.Include(r.View().Ledger(), index, seal.Size); err != nil {
-		r.t.Fatal(err)
-	}
+	b.Entry, err = certificate.Include(r.View().Ledger(), index, seal.Size)
+	must(r.t, err)
 	return b
 }
 
 // Document returns the federation document of the region.
 func (r *Region) Document() *federation.Document { return r.Fed.Document }
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

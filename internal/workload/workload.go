@@ -120,29 +120,27 @@ func (a *Agent) Submit(ctx context.Context, s Step) (Acked, error) {
 	sent := time.Now()
 	a.Record.sending(1)
 	defer a.Record.sending(-1)
-	for {
-		r, err := a.Client.Submit(ctx, env.Canonical())
-		if err == nil {
-			acked := Acked{Envelope: env, Receipt: *r, Sent: sent, At: time.Now()}
-			if err = r.Err(); err == nil {
-				a.Record.Add(acked)
-			}
-			return acked, err
-		}
-		if final(ctx, err) {
-			return Acked{}, err
-		}
+	r, err := untilDecided(ctx, func() (*client.Receipt, error) { return a.Client.Submit(ctx, env.Canonical()) })
+	if err != nil {
+		return Acked{}, err
 	}
+	acked := Acked{Envelope: env, Receipt: *r, Sent: sent, At: time.Now()}
+	if err = r.Err(); err == nil {
+		a.Record.Add(acked)
+	}
+	return acked, err
 }
 
-// final reports whether submitting again is useless.
-func final(ctx context.Context, err error) bool {
-	var reject *pci.Reject
-	if ctx.Err() != nil || errors.As(err, &reject) {
-		return true
+// untilDecided repeats a request until it succeeds, or until repeating it is useless.
+func untilDecided[T any](ctx context.Context, submit func() (T, error)) (T, error) {
+	for {
+		result, err := submit()
+		_, rejected := errors.AsType[*pci.Reject](err)
+		problem, answered := errors.AsType[*client.Problem](err)
+		if err == nil || ctx.Err() != nil || rejected || answered && !problem.Temporary() {
+			return result, err
+		}
 	}
-	var problem *client.Problem
-	return errors.As(err, &problem) && !problem.Temporary()
 }
 
 // SubmitAll submits several steps in one request until all are decided. It fails if one is refused.
@@ -159,22 +157,18 @@ func (a *Agent) SubmitAll(ctx context.Context, steps []Step) ([]Acked, error) {
 	}
 	a.Record.sending(len(steps))
 	defer a.Record.sending(-len(steps))
-	for {
-		outcomes, err := a.Client.SubmitAll(ctx, wire)
-		if err == nil {
-			for i, o := range outcomes {
-				if err := o.Err(); err != nil {
-					return nil, fmt.Errorf("proof %d of %d: %w", i+1, len(steps), err)
-				}
-				acked[i].Receipt, acked[i].At = *o.Receipt, time.Now()
-			}
-			a.Record.Add(acked...)
-			return acked, nil
-		}
-		if final(ctx, err) {
-			return nil, err
-		}
+	outcomes, err := untilDecided(ctx, func() ([]client.Outcome, error) { return a.Client.SubmitAll(ctx, wire) })
+	if err != nil {
+		return nil, err
 	}
+	for i, o := range outcomes {
+		if err := o.Err(); err != nil {
+			return nil, fmt.Errorf("proof %d of %d: %w", i+1, len(steps), err)
+		}
+		acked[i].Receipt, acked[i].At = *o.Receipt, time.Now()
+	}
+	a.Record.Add(acked...)
+	return acked, nil
 }
 
 // Walk is a session that an agent continues step by step.
@@ -208,7 +202,7 @@ func (w *Walk) Step(ctx context.Context) (Acked, error) {
 	if err != nil {
 		return acked, fmt.Errorf("step %d of session %s: %w", w.steps+1, w.ID, err)
 	}
-	w.took(acked)
+	w.head, w.steps = acked.Receipt.Head, w.steps+1
 	return acked, nil
 }
 
@@ -224,11 +218,6 @@ func TransitionStep(id, to, head, reason string) Step {
 		"operation": "load_step", "operation_type": "control", "intent": "load step", "input": map[string]any{"to": to},
 		"effects": []any{map[string]any{"does": "run", "what": "code", "where": "project"}},
 		"meta":    map[string]any{"description": "one step of a session under load"}}}
-}
-
-func (w *Walk) took(a Acked) {
-	w.head = a.Receipt.Head
-	w.steps++
 }
 
 // Nodes returns the number of nodes in the session.
@@ -259,10 +248,10 @@ func StepAll(ctx context.Context, walks []*Walk) error {
 	}
 	acked, err := walks[0].agent.SubmitAll(ctx, steps)
 	if err != nil {
-		return fmt.Errorf("take %d sessions a step on: %w", len(walks), err)
+		return fmt.Errorf("continue %d sessions: %w", len(walks), err)
 	}
 	for i, w := range walks {
-		w.took(acked[i])
+		w.head, w.steps = acked[i].Receipt.Head, w.steps+1
 	}
 	return nil
 }

@@ -115,7 +115,7 @@ func newWorld(cfg Config) (*world, error) {
 func (w *world) step(o *owner, a market.Action) (did bool, err error) {
 	out, err := w.market.Apply(w.now, market.Actor{Owner: o.name, Ihsan: 1}, a)
 	w.counts.steps++
-	var refusal *market.Refusal
+	var refusal *market.RefusedError
 	if errors.As(err, &refusal) {
 		w.counts.refused[refusal.Reason]++
 		return false, nil

@@ -92,18 +92,17 @@ type pipe struct {
 	proto protocol.ID
 
 	mu            sync.Mutex
-	readable      sync.Cond // for waiting readers; its lock is mu
+	changed       sync.Cond // for waiting readers and writers; its lock is mu
 	segments      []segment
 	unread        int       // bytes
 	readers       int       // waiting
-	wakeAt        time.Time // when the scheduler wakes the readers next; zero: not scheduled
+	wakeAt        time.Time // when the scheduler wakes those who wait; zero: not scheduled
 	finished      bool      // the writer has closed the stream; what it wrote still arrives
 	abandoned     bool      // writes fail
 	readErr       error     // reads fail with this error
 	eofAt         time.Time
 	readDeadline  time.Time
 	writeDeadline time.Time
-	room          chan struct{} // closed when a waiting writer should try again; nil if none waits
 }
 
 type segment struct {
@@ -121,7 +120,7 @@ func newSegment(at time.Time, b []byte) segment {
 
 func newPipe(writer *conn, proto protocol.ID) *pipe {
 	p := &pipe{conn: writer, proto: proto}
-	p.readable.L = &p.mu
+	p.changed.L = &p.mu
 	return p
 }
 
@@ -140,12 +139,12 @@ func (p *pipe) read(b []byte) (int, error) {
 		}
 		p.scheduleWake(at)
 		p.readers++
-		p.readable.Wait()
+		p.changed.Wait()
 		p.readers--
 	}
 }
 
-// scheduleWake schedules a wake-up for the readers, unless at is zero. The caller holds mu.
+// scheduleWake schedules a wake-up for those who wait, unless at is zero. The caller holds mu.
 func (p *pipe) scheduleWake(at time.Time) {
 	if at.IsZero() || !p.wakeAt.IsZero() && !at.Before(p.wakeAt) {
 		return
@@ -161,7 +160,7 @@ func (p *pipe) scheduled() {
 	if !time.Now().Before(p.wakeAt) {
 		p.wakeAt = time.Time{}
 	}
-	p.readable.Broadcast()
+	p.changed.Broadcast()
 }
 
 // take reads data that has arrived. If there is none, it returns the time to try again, or zero to wait for the next write.
@@ -208,41 +207,31 @@ func (p *pipe) copyOut(b []byte, now time.Time) (n int) {
 		p.segments = nil
 	}
 	p.unread -= n
-	p.wakeWriter()
+	p.changed.Broadcast()
 	return n
 }
 
-// wakeWriter is called with mu held.
-func (p *pipe) wakeWriter() {
-	if p.room != nil {
-		close(p.room)
-		p.room = nil
-	}
-}
-
 func (p *pipe) write(b []byte) (int, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	cfg := &p.conn.host.net.cfg
 	for {
-		p.mu.Lock()
 		switch {
 		case p.abandoned || p.finished:
-			p.mu.Unlock()
 			return 0, network.ErrReset
 		case !p.writeDeadline.IsZero() && !time.Now().Before(p.writeDeadline):
-			p.mu.Unlock()
 			return 0, os.ErrDeadlineExceeded
-		case p.unread > 0 && p.unread+len(b) > p.conn.host.net.cfg.WindowBytes:
-			p.awaitRoom()
+		case p.unread > 0 && p.unread+len(b) > cfg.WindowBytes:
+			p.scheduleWake(p.writeDeadline)
+			p.changed.Wait()
 			continue
 		}
-		if tap := p.conn.host.net.cfg.Tap; tap != nil {
-			tap(p.conn.host.id, p.conn.far.host.id, p.proto, b)
+		if cfg.Tap != nil {
+			cfg.Tap(p.conn.host.id, p.conn.far.host.id, p.proto, b)
 		}
-		if p.readErr != nil {
-			p.mu.Unlock()
-			return len(b), nil //nolint:nilerr // the writer does not know yet, as over a real network
+		if p.readErr == nil { // otherwise the writer does not know yet, as over a real network
+			p.send(b)
 		}
-		p.send(b)
-		p.mu.Unlock()
 		return len(b), nil
 	}
 }
@@ -274,25 +263,6 @@ func (p *pipe) arrival(delay time.Duration) time.Time {
 	return p.conn.host.net.scheduler.roundUp(time.Now().Add(p.conn.latency+delay), tick)
 }
 
-// awaitRoom releases mu and waits until it is worth trying to write again.
-func (p *pipe) awaitRoom() {
-	if p.room == nil {
-		p.room = make(chan struct{})
-	}
-	room, deadline := p.room, p.writeDeadline
-	p.mu.Unlock()
-	if deadline.IsZero() {
-		<-room
-		return
-	}
-	timer := time.NewTimer(time.Until(deadline))
-	defer timer.Stop()
-	select {
-	case <-room:
-	case <-timer.C:
-	}
-}
-
 // finish ends writing. Data that was already written still arrives.
 func (p *pipe) finish() {
 	p.mu.Lock()
@@ -301,10 +271,7 @@ func (p *pipe) finish() {
 		return
 	}
 	p.finished, p.eofAt = true, p.arrival(0)
-	p.wakeWriter()
-	if p.readers > 0 && len(p.segments) == 0 {
-		p.scheduleWake(p.eofAt)
-	}
+	p.changed.Broadcast()
 }
 
 // abandon makes writes fail. It reports whether they did not fail before.
@@ -313,7 +280,7 @@ func (p *pipe) abandon() bool {
 	defer p.mu.Unlock()
 	before := p.abandoned
 	p.abandoned = true
-	p.wakeWriter()
+	p.changed.Broadcast()
 	return !before
 }
 
@@ -326,8 +293,7 @@ func (p *pipe) fail(err error) bool {
 	}
 	p.readErr = err
 	p.segments, p.unread = nil, 0
-	p.readable.Broadcast()
-	p.wakeWriter()
+	p.changed.Broadcast()
 	return true
 }
 
@@ -340,7 +306,7 @@ func (p *pipe) unreadBytes() int {
 func (p *pipe) wakeReaders() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.readable.Broadcast()
+	p.changed.Broadcast()
 }
 
 func (p *pipe) setReadDeadline(t time.Time) {
@@ -350,12 +316,12 @@ func (p *pipe) setReadDeadline(t time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.readDeadline = t
-	p.readable.Broadcast()
+	p.changed.Broadcast()
 }
 
 func (p *pipe) setWriteDeadline(t time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.writeDeadline = t
-	p.wakeWriter()
+	p.changed.Broadcast()
 }

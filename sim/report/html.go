@@ -59,24 +59,17 @@ func (r *Report) drawn() (*drawn, error) {
 		d.Checks += i.Checks
 	}
 	var err error
-	for _, plot := range []struct {
-		into   *template.HTML
-		draw   func() (template.HTML, error)
-		wanted bool
-	}{
-		{&d.SpreadPlot, r.spreadPlot, len(r.Spread.Curve) > 1},
-		{&d.CertificatePlot, r.certificatePlot, len(r.certified()) > 0},
-		{&d.TimelinePlot, r.timelinePlot, len(r.Timeline) > 1},
-		{&d.NodesPlot, r.nodesPlot, r.wentDown()},
-	} {
-		if !plot.wanted {
-			continue
+	draw := func(wanted bool, plot func() (template.HTML, error)) (svg template.HTML) {
+		if wanted && err == nil {
+			svg, err = plot()
 		}
-		if *plot.into, err = plot.draw(); err != nil {
-			return nil, err
-		}
+		return svg
 	}
-	if r.Cost != nil {
+	d.SpreadPlot = draw(len(r.Spread.Curve) > 1, r.spreadPlot)
+	d.CertificatePlot = draw(len(r.certified()) > 0, r.certificatePlot)
+	d.TimelinePlot = draw(len(r.Timeline) > 1, r.timelinePlot)
+	d.NodesPlot = draw(r.wentDown(), r.nodesPlot)
+	if r.Cost != nil && err == nil {
 		d.CostPlots, err = r.Cost.plots()
 	}
 	return d, err

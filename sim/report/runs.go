@@ -121,7 +121,11 @@ func Measure(of string, r *Report, b Bounds) (list []Yardstick) {
 		y.Met = y.AtLeast && y.Measured >= y.Bound || !y.AtLeast && y.Measured <= y.Bound
 		list = append(list, y)
 	}
-	add(Yardstick{Name: "violations, or 1 if the run failed", Measured: count(!r.OK(), r.Violations)})
+	violations := float64(r.Violations)
+	if !r.OK() {
+		violations = max(1, violations)
+	}
+	add(Yardstick{Name: "violations, or 1 if the run failed", Measured: violations})
 	if b.WallSeconds > 0 {
 		add(Yardstick{Name: "wall, s", Measured: r.WallSeconds, Bound: b.WallSeconds, Moonshot: b.WallMoonshot})
 	}
@@ -129,20 +133,10 @@ func Measure(of string, r *Report, b Bounds) (list []Yardstick) {
 		add(Yardstick{Name: "peak memory, GiB", Measured: float64(r.PeakRSSBytes) / (1 << 30), Bound: b.GiB, Moonshot: b.GiBMoonshot})
 	}
 	add(Yardstick{Name: "pairs within 1.25 × direct + 10 ms, %", Measured: 100 * r.Spread.WithinPart, Bound: spreadPartLeast, AtLeast: true})
-	late := 0.0
-	if r.Spread.NearPairs > 0 {
-		late = 100 * float64(r.Spread.NearLate) / float64(r.Spread.NearPairs)
-	}
+	late := 100 * float64(r.Spread.NearLate) / float64(max(1, r.Spread.NearPairs))
 	add(Yardstick{Name: "near pairs that took 100 ms or longer, %", Measured: late, Bound: nearLateMost})
 	add(Yardstick{Name: "certificate time / limit, median", Measured: r.timing("certificate").Ratio, Bound: certificateMost})
 	return list
-}
-
-func count(bad bool, n int) float64 {
-	if bad {
-		return float64(max(1, n))
-	}
-	return 0
 }
 
 // MeasureGrowth checks that the copies of a certificate grow no faster than the logarithm of the number of nodes.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"golang.org/x/text/language"
@@ -84,9 +83,8 @@ func (t *table) times(r *Report) {
 		return
 	}
 	t.linef("")
-	var b bytes.Buffer
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
-	t.p.Fprintf(w, "ms of virtual time\t count\tp50\tp90\tp99\tmax\tlimit p99\tratio\t\n")
+	const row = "%-18s %9s %7s %7s %7s %7s %10s %6s"
+	t.linef(row, "ms of virtual time", "count", "p50", "p90", "p99", "max", "limit p99", "ratio")
 	for _, x := range r.Timings {
 		limit, ratio := "–", "–"
 		if x.Limit != (Quantiles{}) {
@@ -95,17 +93,7 @@ func (t *table) times(r *Report) {
 		if x.Limit.P99 > 0 {
 			ratio = fmt.Sprintf("%.2f", x.Took.P99/x.Limit.P99)
 		}
-		t.p.Fprintf(w, "%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t\n", x.Name, x.Count, t.ms(x.Took.P50), t.ms(x.Took.P90), t.ms(x.Took.P99), t.ms(x.Took.Max), limit, ratio)
-	}
-	_ = w.Flush() // writing to memory does not fail
-	for i, line := range strings.Split(strings.TrimRight(b.String(), "\n"), "\n") {
-		// tabwriter aligns all columns to the right, but names belong to the left.
-		name := "ms of virtual time"
-		if i > 0 {
-			name = r.Timings[i-1].Name
-		}
-		at := strings.Index(line, name)
-		t.out.WriteString(name + strings.Repeat(" ", at) + strings.TrimRight(line[at+len(name):], " ") + "\n")
+		t.linef(row, x.Name, t.p.Sprint(x.Count), t.ms(x.Took.P50), t.ms(x.Took.P90), t.ms(x.Took.P99), t.ms(x.Took.Max), limit, ratio)
 	}
 	for _, x := range r.Timings {
 		t.wrap("", fmt.Sprintf("%s: %s", x.Name, x.What))

@@ -83,7 +83,6 @@ type Driver struct {
 	sealed    map[int64]time.Time // when the majority agreed, by seal without certificate
 	exchanges map[string]bool     // regions with which an exchange is running
 	turns     map[string]int      // exchanges so far by region, to choose the next voter
-	ended     chan string         // regions with which an exchange has ended
 	proposals chan struct{}       // a semaphore
 }
 
@@ -92,7 +91,7 @@ func New(cfg Config) (*Driver, error) {
 	cfg.LeaderCheckEvery = cmp.Or(cfg.LeaderCheckEvery, 100*time.Millisecond)
 	d := &Driver{cfg: cfg, inbox: &inbox{wake: make(chan struct{}, 1), questions: make(chan *question), waiting: waiting{agreed: -1}},
 		inUse: make(chan struct{}, 1), publish: make(chan attest.Publish, publishMax), agreed: -1, sealed: map[int64]time.Time{}, signed: make(chan struct{}, 1),
-		exchanges: map[string]bool{}, turns: map[string]int{}, ended: make(chan string, exchangesMax), proposals: make(chan struct{}, proposalsMax)}
+		exchanges: map[string]bool{}, turns: map[string]int{}, proposals: make(chan struct{}, proposalsMax)}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.signer = &signer{d: d, signer: cfg.Attest.Signer, signatures: map[string][]byte{}}
 	d.cfg.Attest.Signer = d.signer
@@ -152,8 +151,6 @@ func (d *Driver) run() {
 		case <-look.C:
 		case <-d.inbox.wake:
 			err = d.processInbox()
-		case region := <-d.ended:
-			delete(d.exchanges, region)
 		case q := <-d.inbox.questions:
 			err = d.answer(q)
 		}
@@ -183,6 +180,9 @@ func (d *Driver) checkLeading() error {
 func (d *Driver) processInbox() error {
 	got := d.inbox.take()
 	d.metrics.dropped.WithLabelValues("heard").Add(float64(got.dropped))
+	for _, region := range got.ended {
+		delete(d.exchanges, region)
+	}
 	if got.lost {
 		if err := d.restart(); err != nil {
 			return err

@@ -69,12 +69,7 @@ func (d *Driver) exchange(region string) error {
 	}
 	d.exchanges[region] = true
 	d.calls.Go(func() {
-		defer func() {
-			select {
-			case d.ended <- region:
-			case <-d.ctx.Done():
-			}
-		}()
+		defer d.inbox.put(func(w *waiting) { w.ended = append(w.ended, region) })
 		response, err := d.call(to, region, request)
 		if err != nil {
 			if d.ctx.Err() == nil {

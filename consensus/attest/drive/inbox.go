@@ -26,6 +26,7 @@ type waiting struct {
 	agreed   int64          // newest seal of this region that a majority agrees on, or -1
 	copies   []attest.Event // at most one Executed and one Diverged per region
 	answers  []attest.Event // responses to this node's exchanges
+	ended    []string       // regions with which an exchange has ended
 	received []attest.Event // gossip messages
 	lost     bool           // results of Raft were dropped
 	dropped  int            // number of dropped gossip messages

@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// ErrNotValid is returned by [Verdict.Err] for an invalid bundle.
+// ErrNotValid is returned by [BundleReport.Err] for an invalid bundle.
 var ErrNotValid = errors.New("the bundle is not valid")
 
 // StepStatus is the result of a step.
@@ -37,8 +37,8 @@ type Step struct {
 	Result  string     `json:"result"` // what it shows, or why it fails
 }
 
-// Verdict is the result of verifying a bundle. The fields that a failed step would have set are nil.
-type Verdict struct {
+// BundleReport is the result of verifying a bundle. The fields that a failed step would have set are nil.
+type BundleReport struct {
 	Steps      []Step
 	Checkpoint *checkpoint.Checkpoint // certified
 	Cosigners  []string               // regions, without the origin
@@ -47,10 +47,10 @@ type Verdict struct {
 }
 
 // Valid reports whether every step holds.
-func (v *Verdict) Valid() bool { return v.Err() == nil }
+func (v *BundleReport) Valid() bool { return v.Err() == nil }
 
 // Err returns nil for a valid bundle, else the failed step. The error wraps [ErrNotValid].
-func (v *Verdict) Err() error {
+func (v *BundleReport) Err() error {
 	for _, s := range v.Steps {
 		if s.Status != Holds {
 			return fmt.Errorf("%w: %s: %s", ErrNotValid, s.Name, s.Result)
@@ -64,8 +64,8 @@ func (v *Verdict) Err() error {
 // A valid bundle proves that the origin recorded the entry with this outcome, and that a quorum of regions executed the ledger up to the
 // certificate with the same result. It relies on the regions for having checked that the key belongs to the agent and that no gate refuses
 // the proof. Nobody can check the log time.
-func VerifyBundle(text []byte, doc *federation.Document) *Verdict {
-	a := &audit{doc: doc, verdict: &Verdict{}}
+func VerifyBundle(text []byte, doc *federation.Document) *BundleReport {
+	a := &audit{doc: doc, report: &BundleReport{}}
 	a.step("form", "the bundle's text", fmt.Sprintf("bundle format %d", bundleFormat), func() (string, error) {
 		b, err := ParseBundle(text)
 		if err != nil {
@@ -75,7 +75,7 @@ func VerifyBundle(text []byte, doc *federation.Document) *Verdict {
 		return fmt.Sprintf("%d bytes, strictly parsed", len(text)), nil
 	})
 	if a.bundle == nil {
-		return a.verdict
+		return a.report
 	}
 	a.step("document", "the federation document that the certificate names", fmt.Sprintf("the given document, version %d of %q", doc.Version, doc.Name), a.document)
 	a.step("certificate", "the signatures of the origin and of the regions that executed its ledger again", fmt.Sprintf("the document's keys, %d of %d regions needed",
@@ -89,14 +89,14 @@ func VerifyBundle(text []byte, doc *federation.Document) *Verdict {
 	if a.bundle.State != nil {
 		a.step("state", "the session's state after the entry, and that no later entry changed it", "the certified state commitment", a.state)
 	}
-	return a.verdict
+	return a.report
 }
 
 type audit struct {
-	doc     *federation.Document
-	bundle  *Bundle
-	verdict *Verdict
-	failed  bool
+	doc    *federation.Document
+	bundle *Bundle
+	report *BundleReport
+	failed bool
 }
 
 func (a *audit) step(name, checked, against string, run func() (string, error)) {
@@ -108,7 +108,7 @@ func (a *audit) step(name, checked, against string, run func() (string, error)) 
 			s.Status, s.Result, a.failed = Fails, err.Error(), true
 		}
 	}
-	a.verdict.Steps = append(a.verdict.Steps, s)
+	a.report.Steps = append(a.report.Steps, s)
 }
 
 func (a *audit) document() (string, error) {
@@ -134,7 +134,7 @@ func (a *audit) certificate() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	a.verdict.Checkpoint, a.verdict.Cosigners = c, cosigners
+	a.report.Checkpoint, a.report.Cosigners = c, cosigners
 	by := "no cosignatures needed"
 	if len(cosigners) > 0 {
 		by = "cosigned by " + strings.Join(cosigners, ", ")
@@ -147,7 +147,7 @@ func when(millis int64) string {
 }
 
 func (a *audit) inclusion() (string, error) {
-	in, c := a.bundle.Entry, a.verdict.Checkpoint
+	in, c := a.bundle.Entry, a.report.Checkpoint
 	leaf := ledger.LeafHash(in.Data)
 	if err := ledger.CheckInclusion(in.Path, c.Size, c.Root, in.Index, leaf); err != nil {
 		return "", err
@@ -156,7 +156,7 @@ func (a *audit) inclusion() (string, error) {
 }
 
 func (a *audit) entry() (string, error) {
-	in, c := a.bundle.Entry, a.verdict.Checkpoint
+	in, c := a.bundle.Entry, a.report.Checkpoint
 	e, err := fsm.ParseEntry(in.Data)
 	switch {
 	case err != nil:
@@ -166,7 +166,7 @@ func (a *audit) entry() (string, error) {
 	case e.TimeMillis > c.TimeMillis:
 		return "", fmt.Errorf("its time, %s, is after the checkpoint's log time", when(e.TimeMillis))
 	}
-	a.verdict.Entry = e
+	a.report.Entry = e
 	told := fmt.Sprintf("entry %d of region %s at %s: ", e.Index, e.Region, when(e.TimeMillis))
 	if e.Envelope == nil {
 		return told + fmt.Sprintf("%s, document version %d", e.Kind, e.Outcome.Document), nil
@@ -183,7 +183,7 @@ func (a *audit) entry() (string, error) {
 }
 
 func (a *audit) signature() (string, error) {
-	e := a.verdict.Entry
+	e := a.report.Entry
 	if e.Envelope == nil {
 		return fmt.Sprintf("an entry of kind %s has no proof and no signature", e.Kind), nil
 	}
@@ -194,22 +194,22 @@ func (a *audit) signature() (string, error) {
 }
 
 func (a *audit) texts() (string, error) {
-	if a.verdict.Entry.Envelope == nil {
+	if a.report.Entry.Envelope == nil {
 		return "", errors.New("the entry has no proof that they could belong to")
 	}
-	if err := detached.Check(a.verdict.Entry.Envelope.Payload.Data, a.bundle.Texts); err != nil {
+	if err := detached.Check(a.report.Entry.Envelope.Payload.Data, a.bundle.Texts); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("%d texts match the digests that the sender signed", len(a.bundle.Texts)), nil
 }
 
 func (a *audit) state() (string, error) {
-	c := a.verdict.Checkpoint
-	s, err := a.bundle.State.Verify(c.State, c.Size, a.verdict.Entry)
+	c := a.report.Checkpoint
+	s, err := a.bundle.State.Verify(c.State, c.Size, a.report.Entry)
 	if err != nil {
 		return "", err
 	}
-	a.verdict.Session = s
+	a.report.Session = s
 	if len(s.Tips) == 0 {
 		return fmt.Sprintf("session %s had ended at node %v (%v)", s.ID, s.Last.Hash, s.Last.State), nil
 	}
