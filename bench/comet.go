@@ -20,8 +20,6 @@ import (
 	rpcclient "github.com/cometbft/cometbft/rpc/client/http"
 	coretypes "github.com/cometbft/cometbft/rpc/core/types"
 	"github.com/cometbft/cometbft/types"
-
-	"github.com/bizra/bizra/internal/proc"
 )
 
 const (
@@ -251,9 +249,7 @@ func send(ctx context.Context, to *rpcclient.HTTP, txs []types.Tx) error {
 
 // settle waits until every validator has executed exactly the transactions that were acknowledged.
 func (c *comet) settle(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	return proc.Poll(ctx, "wait for CometBFT's validators to be level", func(ctx context.Context) error {
+	return await(ctx, "CometBFT's validators to have the same transactions", func(ctx context.Context) error {
 		want := fmt.Sprintf(`{"size":%d}`, c.transactions)
 		for i, client := range c.clients {
 			info, err := client.ABCIInfo(ctx)

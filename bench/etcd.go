@@ -12,8 +12,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdmain"
 	"go.uber.org/zap"
-
-	"github.com/bizra/bizra/internal/proc"
 )
 
 const (
@@ -36,6 +34,7 @@ func beMember(args []string) error {
 type etcd struct {
 	servers
 	conns  []*clientv3.Client // to the leader
+	urls   []string           // of all members, for clients
 	leader string
 	value  string
 }
@@ -72,17 +71,14 @@ func startEtcd(ctx context.Context, dir string) (_ *etcd, err error) {
 		}
 		e.servers = append(e.servers, m)
 	}
-	if err := e.connect(ctx, clients); err != nil {
-		return e, err
-	}
-	return e, nil
+	e.urls = clients
+	err = e.connect(ctx)
+	return e, err
 }
 
-func (e *etcd) connect(ctx context.Context, urls []string) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	err := proc.Poll(ctx, "wait for etcd to have a leader", func(ctx context.Context) error {
-		for _, u := range urls {
+func (e *etcd) connect(ctx context.Context) error {
+	err := await(ctx, "etcd to have a leader", func(ctx context.Context) error {
+		for _, u := range e.urls {
 			c, err := clientv3.New(clientv3.Config{Endpoints: []string{u}, DialTimeout: time.Second, Logger: zap.NewNop()})
 			if err != nil {
 				return err
@@ -136,17 +132,10 @@ func (e *etcd) ask(_ context.Context, l load, round int) (ask, error) {
 
 // settle waits until every member has applied all entries of the leader.
 func (e *etcd) settle(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	c := e.conns[0]
-	endpoints, err := c.MemberList(ctx)
-	if err != nil {
-		return fmt.Errorf("list etcd's members: %w", err)
-	}
-	return proc.Poll(ctx, "wait for etcd's members to be level", func(ctx context.Context) error {
+	return await(ctx, "etcd's members to have the same entries", func(ctx context.Context) error {
 		var applied uint64
-		for i, m := range endpoints.Members {
-			s, err := statusOf(ctx, c, m.ClientURLs[0])
+		for i, url := range e.urls {
+			s, err := statusOf(ctx, e.conns[0], url)
 			if err != nil {
 				return err
 			}

@@ -4,9 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/bizra/bizra/client"
 )
@@ -61,31 +62,24 @@ type ask func(ctx context.Context, client, n int) error
 
 // run sends all requests of a load. Each client takes the next one when it is free, so none is idle before the end.
 func run(ctx context.Context, l load, ask ask) (measured, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
+	clients, ctx := errgroup.WithContext(ctx)
 	took := make([]time.Duration, l.Requests)
 	var next atomic.Int64
-	var clients sync.WaitGroup
 	start := time.Now()
 	for c := range l.Clients {
-		clients.Go(func() {
-			for ctx.Err() == nil {
-				n := int(next.Add(1)) - 1
-				if n >= l.Requests {
-					return
-				}
+		clients.Go(func() error {
+			for n := int(next.Add(1)) - 1; n < l.Requests && ctx.Err() == nil; n = int(next.Add(1)) - 1 {
 				from := time.Now()
 				if err := ask(ctx, c, n); err != nil {
-					cancel(fmt.Errorf("request %d of %q: %w", n, l.Name, err))
-					return
+					return fmt.Errorf("request %d of %q: %w", n, l.Name, err)
 				}
 				took[n] = time.Since(from)
 			}
+			return context.Cause(ctx)
 		})
 	}
-	clients.Wait()
-	if ctx.Err() != nil {
-		return measured{}, context.Cause(ctx)
+	if err := clients.Wait(); err != nil {
+		return measured{}, err
 	}
 	total := time.Since(start)
 	slices.Sort(took)

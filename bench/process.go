@@ -7,10 +7,12 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/proc"
 )
 
 // start starts this program as one of the measured servers. The first word of command selects the server. Its output goes to the file log.
@@ -31,6 +33,13 @@ func start(ctx context.Context, log string, command ...string) (*exec.Cmd, error
 		return nil, fmt.Errorf("start %s: %w", command[0], err)
 	}
 	return c, nil
+}
+
+// await polls until try succeeds, for at most patience.
+func await(ctx context.Context, what string, try func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	return proc.Poll(ctx, "wait for "+what, try)
 }
 
 // servers are processes that run this program.
@@ -70,18 +79,11 @@ func freeAddresses(n int) ([]string, error) {
 
 // idle waits while nothing happens, and then returns the largest resident set size of a voter.
 func (r *region) idle(ctx context.Context, wait time.Duration) (bytes int64, err error) {
-	select {
-	case <-time.After(wait):
-	case <-ctx.Done():
-		return 0, context.Cause(ctx)
+	if err := periodic.Sleep(ctx, wait); err != nil {
+		return 0, err
 	}
-	for _, v := range r.voters {
-		text := field(fmt.Sprintf("/proc/%d/status", v.PID()), "VmRSS")
-		kib, err := strconv.ParseInt(strings.TrimSuffix(text, " kB"), 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("read the memory of process %d, which needs Linux: %q: %w", v.PID(), text, err)
-		}
-		bytes = max(bytes, kib<<10)
+	for _, pid := range r.pids() {
+		bytes = max(bytes, proc.Bytes(fmt.Sprintf("%d/status", pid), "VmRSS"))
 	}
 	return bytes, nil
 }
@@ -120,16 +122,14 @@ func processorMicros(pids ...int) (micros float64, err error) {
 		// The second field is the program's name in parentheses and may contain anything. User and system time are the 14th
 		// and 15th fields.
 		fields := strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
+		var user, system float64
 		if len(fields) < 13 {
 			return 0, fmt.Errorf("read the processor time of process %d, which needs Linux: %q", pid, text)
 		}
-		for _, f := range fields[11:13] {
-			ticks, err := strconv.ParseInt(f, 10, 64)
-			if err != nil {
-				return 0, fmt.Errorf("read the processor time of process %d: %w", pid, err)
-			}
-			micros += float64(ticks) * tickMicros
+		if _, err := fmt.Sscan(fields[11]+" "+fields[12], &user, &system); err != nil {
+			return 0, fmt.Errorf("read the processor time of process %d: %w", pid, err)
 		}
+		micros += (user + system) * tickMicros
 	}
 	return micros, nil
 }

@@ -13,10 +13,12 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
-	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/internal/workload"
 	"github.com/bizra/bizra/pci"
@@ -98,7 +100,7 @@ func forVoter(flags []string, number int) []string {
 }
 
 func (r *region) findLeader(ctx context.Context) error {
-	return proc.Poll(ctx, "wait for the region to have a leader", func(ctx context.Context) error {
+	return await(ctx, "the region to have a leader", func(ctx context.Context) error {
 		found := -1
 		for i, c := range r.clients {
 			s, err := c.Status(ctx)
@@ -160,17 +162,15 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 // sign creates the bodies of all requests of a load. The proofs open sessions, so that none depends on an earlier receipt.
 func (r *region) sign(l load, round int) ([][]byte, error) {
 	bodies := make([][]byte, l.Requests)
-	faults := make([]error, runtime.GOMAXPROCS(0))
-	var signers sync.WaitGroup
-	for s := range faults {
-		signers.Go(func() {
-			for n := s; n < len(bodies) && faults[s] == nil; n += len(faults) {
-				bodies[n], faults[s] = r.body(l, round, n)
-			}
+	var signers errgroup.Group
+	signers.SetLimit(runtime.GOMAXPROCS(0))
+	for n := range bodies {
+		signers.Go(func() (err error) {
+			bodies[n], err = r.body(l, round, n)
+			return err
 		})
 	}
-	signers.Wait()
-	return bodies, errors.Join(faults...)
+	return bodies, signers.Wait()
 }
 
 func (r *region) body(l load, round, n int) ([]byte, error) {
@@ -186,23 +186,23 @@ func (r *region) body(l load, round, n int) ([]byte, error) {
 	return bytes.Join(lines, []byte{'\n'}), nil
 }
 
-// ask signs all proofs of a round in advance, and returns the function that submits them.
 func (r *region) ask(ctx context.Context, l load, round int) (ask, error) {
 	if err := r.findLeader(ctx); err != nil {
 		return nil, err
 	}
-	bodies, err := r.sign(l, round)
-	if err != nil {
-		return nil, err
-	}
-	r.conns.close()
-	if r.conns, err = connectAll(r.address, l.Clients); err != nil {
-		return nil, err
-	}
 	r.entries += int64(l.Requests * l.PerRequest)
+	return r.askOver(&r.conns, r.address, l, round)
+}
+
+// askOver signs all proofs of a round in advance, and returns the function that submits them to a server.
+func (r *region) askOver(conns *connections, address string, l load, round int) (ask, error) {
+	bodies, err := r.sign(l, round)
+	if err == nil {
+		err = conns.open(address, l.Clients)
+	}
 	return func(ctx context.Context, c, n int) error {
-		return r.conns[c].submit(ctx, l.media(), bodies[n], l.PerRequest)
-	}, nil
+		return (*conns)[c].submit(ctx, l.media(), bodies[n], l.PerRequest)
+	}, err
 }
 
 func (r *region) pids() []int {
@@ -215,9 +215,7 @@ func (r *region) pids() []int {
 
 // settle waits until every voter has exactly the entries that were acknowledged, and the same root.
 func (r *region) settle(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	return proc.Poll(ctx, "wait for the voters to be level", func(ctx context.Context) error {
+	return await(ctx, "the voters to have the same ledger", func(ctx context.Context) error {
 		root := ""
 		for i, c := range r.clients {
 			s, err := c.Status(ctx)
@@ -269,17 +267,17 @@ func connect(address string) (*connection, error) {
 // idle while other systems are measured.
 type connections []*connection
 
-func connectAll(address string, n int) (connections, error) {
-	var all connections
-	for range n {
-		c, err := connect(address)
+// open replaces the connections by n new ones.
+func (c *connections) open(address string, n int) error {
+	c.close()
+	for *c = nil; len(*c) < n; {
+		one, err := connect(address)
 		if err != nil {
-			all.close()
-			return nil, err
+			return err
 		}
-		all = append(all, c)
+		*c = append(*c, one)
 	}
-	return all, nil
+	return nil
 }
 
 // close closes all connections. No requests are pending.
@@ -295,22 +293,13 @@ var errAgain = errors.New("the region has not decided")
 // submit submits proofs, and repeats this while the region does not decide. On a very busy machine, a region can lose its
 // leader for a moment.
 func (c *connection) submit(ctx context.Context, media string, body []byte, proofs int) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	for {
+	for began := time.Now(); ; {
 		err := c.post(media, body, proofs)
-		if !errors.Is(err, errAgain) {
+		if !errors.Is(err, errAgain) || time.Since(began) > patience || periodic.Sleep(ctx, 50*time.Millisecond) != nil {
 			return err
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(pauseBetweenTries):
 		}
 	}
 }
-
-const pauseBetweenTries = 50 * time.Millisecond
 
 // post submits proofs once and checks that each was accepted.
 func (c *connection) post(media string, body []byte, proofs int) error {

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/bizra/bizra/internal/proc"
 )
 
 // report contains all results of a run.
@@ -88,7 +90,7 @@ func median(sorted []float64) float64 {
 }
 
 func (r *report) describe(o options, systems []*entrant) {
-	r.Processor, r.Kernel = field("/proc/cpuinfo", "model name"), strings.TrimSpace(read("/proc/sys/kernel/osrelease"))
+	r.Processor, r.Kernel = proc.Field("cpuinfo", "model name"), strings.TrimSpace(read("/proc/sys/kernel/osrelease"))
 	r.Processors, r.Go, r.Flags = runtime.NumCPU(), runtime.Version(), o.flags
 	modules := map[string]string{"etcd": "go.etcd.io/etcd/server/v3", "tessera": "github.com/transparency-dev/tessera", "cometbft": "github.com/cometbft/cometbft"}
 	build, ok := debug.ReadBuildInfo()
@@ -107,22 +109,9 @@ func (r *report) describe(o options, systems []*entrant) {
 	}
 }
 
-// field returns the value of the first line "name: value" in a file, or "".
-func field(path, name string) string {
-	for line := range strings.Lines(read(path)) {
-		if key, value, ok := strings.Cut(line, ":"); ok && strings.TrimSpace(key) == name {
-			return strings.TrimSpace(value)
-		}
-	}
-	return ""
-}
-
 // read returns the text of a file, or "" if there is no such file.
 func read(path string) string {
-	text, err := os.ReadFile(path) //nolint:gosec // of the kernel's own files
-	if err != nil {
-		return ""
-	}
+	text, _ := os.ReadFile(path) //nolint:gosec // of the kernel's own files
 	return string(text)
 }
 

@@ -6,8 +6,6 @@ import (
 	"io"
 	"net/http"
 	"strings"
-
-	"github.com/bizra/bizra/internal/proc"
 )
 
 // single is a server with one process. It accepts the same requests as a region and answers in the same format, so that the
@@ -32,12 +30,7 @@ func startSingle(ctx context.Context, r *region, log, command string, args ...st
 		return single{}, err
 	}
 	s.servers = servers{c}
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	err = proc.Poll(ctx, "wait for the server "+command+" to listen", func(context.Context) error {
-		s.conns, err = connectAll(s.address, 1)
-		return err
-	})
+	err = await(ctx, "the server "+command+" to listen", func(context.Context) error { return s.conns.open(s.address, 1) })
 	if err != nil {
 		s.close()
 	}
@@ -45,17 +38,7 @@ func startSingle(ctx context.Context, r *region, log, command string, args ...st
 }
 
 func (s *single) ask(_ context.Context, l load, round int) (ask, error) {
-	bodies, err := s.region.sign(l, round)
-	if err != nil {
-		return nil, err
-	}
-	s.conns.close()
-	if s.conns, err = connectAll(s.address, l.Clients); err != nil {
-		return nil, err
-	}
-	return func(ctx context.Context, c, n int) error {
-		return s.conns[c].submit(ctx, l.media(), bodies[n], l.PerRequest)
-	}, nil
+	return s.region.askOver(&s.conns, s.address, l, round)
 }
 
 func (s *single) close() {

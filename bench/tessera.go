@@ -13,8 +13,6 @@ import (
 	"github.com/transparency-dev/tessera"
 	"github.com/transparency-dev/tessera/storage/posix"
 	"golang.org/x/mod/sumdb/note"
-
-	"github.com/bizra/bizra/internal/proc"
 )
 
 // tesseraCommand is this program's first argument if it serves a Tessera log.
@@ -88,9 +86,7 @@ func (t *tesseraLog) ask(ctx context.Context, l load, round int) (ask, error) {
 
 // settle waits until the published checkpoint covers exactly the acknowledged entries.
 func (t *tesseraLog) settle(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	return proc.Poll(ctx, "wait for Tessera's checkpoint", func(context.Context) error {
+	return await(ctx, "Tessera's checkpoint", func(context.Context) error {
 		checkpoint, err := os.ReadFile(filepath.Join(t.dir, "checkpoint"))
 		if err != nil {
 			return err
