@@ -76,7 +76,7 @@ func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
 
 func (s *state) machineConfig() fsm.Config {
 	n := s.node
-	return fsm.Config{Region: n.home.Identity.Region, Own: n.Document(), Observer: s.node.metrics.newLayerTimer(), Rules: n.cfg.Rules}
+	return fsm.Config{Region: n.home.Identity.Region, Own: n.Document(), Observer: n.metrics.newLayerTimer(), Rules: n.cfg.Rules}
 }
 
 // setCurrent makes a machine with size entries the current one, and updates the node from it.

@@ -11,8 +11,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/internal/proc"
@@ -192,18 +193,11 @@ func (d *demo) start(ctx context.Context, voters ...*voter) {
 
 // parallel runs tasks concurrently. If one fails, the others are cancelled and the step ends.
 func parallel(ctx context.Context, tasks ...func(context.Context)) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var all sync.WaitGroup
+	all, ctx := errgroup.WithContext(ctx)
 	for _, task := range tasks {
-		all.Go(func() {
-			if err := try(func() { task(ctx) }); err != nil {
-				cancel(err)
-			}
-		})
+		all.Go(func() error { return try(func() { task(ctx) }) })
 	}
-	all.Wait()
-	must(context.Cause(ctx))
+	must(all.Wait())
 }
 
 func (d *demo) of(regions ...string) (voters []*voter) {

@@ -72,8 +72,8 @@ func parseYAML(text []byte) (*node, Problems) {
 	if len(document.Content) != 1 {
 		return nil, Problems{{Line: 1, Column: 1, Message: "the document is empty"}}
 	}
-	r := yamlReader{}
-	n := r.read(document.Content[0], "", 0)
+	r := &reader{}
+	n := r.readYAML(document.Content[0], "", 0)
 	return n, r.problems
 }
 
@@ -93,25 +93,19 @@ func yamlProblem(err error) Problem {
 	return p
 }
 
-type yamlReader struct{ problems Problems }
-
-func (r *yamlReader) fault(y *yaml.Node, path, format string, args ...any) {
-	r.problems = append(r.problems, Problem{Line: y.Line, Column: y.Column, Path: path, Message: fmt.Sprintf(format, args...)})
-}
-
-func (r *yamlReader) read(y *yaml.Node, path string, depth int) *node {
-	n := &node{at: position{y.Line, y.Column}}
+func (r *reader) readYAML(y *yaml.Node, path string, depth int) *node {
+	n := emptyNode(y)
 	switch {
 	case depth > depthMax:
-		r.fault(y, path, "nested more than %d deep", depthMax)
+		r.fault(n, path, "nested more than %d deep", depthMax)
 		return n
 	case y.Kind == yaml.AliasNode:
-		r.fault(y, path, "aliases (*%s) are not allowed: write the value out", y.Value)
+		r.fault(n, path, "aliases (*%s) are not allowed: write the value out", y.Value)
 		return n
 	case y.Anchor != "":
-		r.fault(y, path, "anchors (&%s) are not allowed: write the value out wherever you need it", y.Anchor)
+		r.fault(n, path, "anchors (&%s) are not allowed: write the value out wherever you need it", y.Anchor)
 	case y.Style&yaml.TaggedStyle != 0:
-		r.fault(y, path, "tags (%s) are not allowed: leave it out, because the member's type is fixed", y.Tag)
+		r.fault(n, path, "tags (%s) are not allowed: leave it out, because the member's type is fixed", y.Tag)
 	}
 	switch y.Kind {
 	case yaml.MappingNode:
@@ -122,7 +116,7 @@ func (r *yamlReader) read(y *yaml.Node, path string, depth int) *node {
 	case yaml.SequenceNode:
 		n.kind = listNode
 		for i, e := range y.Content {
-			n.values = append(n.values, r.read(e, path+"["+strconv.Itoa(i)+"]", depth+1))
+			n.values = append(n.values, r.readYAML(e, path+"["+strconv.Itoa(i)+"]", depth+1))
 		}
 	default:
 		n.text = y.Value
@@ -133,28 +127,31 @@ func (r *yamlReader) read(y *yaml.Node, path string, depth int) *node {
 	return n
 }
 
-func (r *yamlReader) readMember(n *node, name, value *yaml.Node, path string, depth int) {
+// emptyNode returns a node that has only the position of y.
+func emptyNode(y *yaml.Node) *node { return &node{at: position{y.Line, y.Column}} }
+
+func (r *reader) readMember(n *node, name, value *yaml.Node, path string, depth int) {
 	member := name.Value
 	if path != "" {
 		member = path + "." + member
 	}
 	switch {
 	case name.Kind != yaml.ScalarNode:
-		r.fault(name, path, "the name of a member must be a plain word")
+		r.fault(emptyNode(name), path, "the name of a member must be a plain word")
 		return
 	case name.Value == "<<" && name.Style == 0:
-		r.fault(name, path, "merge keys (<<) are not allowed: write the members out")
+		r.fault(emptyNode(name), path, "merge keys (<<) are not allowed: write the members out")
 		return
 	}
 	for _, other := range n.names {
 		if other.text == name.Value {
-			r.fault(name, member, "occurs twice: first in line %d", other.at.line)
+			r.fault(emptyNode(name), member, "occurs twice: first in line %d", other.at.line)
 			return
 		}
 	}
-	key := r.read(name, member, depth+1)
+	key := r.readYAML(name, member, depth+1)
 	n.names = append(n.names, key)
-	n.values = append(n.values, r.read(value, member, depth+1))
+	n.values = append(n.values, r.readYAML(value, member, depth+1))
 }
 
 // valueNode converts a JSON value. The node has no positions.

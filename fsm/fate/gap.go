@@ -3,6 +3,7 @@ package fate
 import (
 	"fmt"
 	"slices"
+	"sort"
 	"strings"
 )
 
@@ -211,20 +212,12 @@ func (p Policy) LeastSNR() float64 {
 // leastSNR returns the lowest SNR score with which a draft passes, or false if there is none.
 func (p Policy) leastSNR(d draft) (least float64, ok bool) {
 	const steps = 10000
-	passes := func(step int) bool {
+	first := sort.Search(steps+1, func(step int) bool {
 		d.o.HasSNR, d.o.SNR = true, float64(step)/steps
 		return p.Passes(p.Composite(d.scores()))
-	}
-	low, high := 0, steps+1 // the result is between them
-	for low < high {
-		if middle := (low + high) / 2; middle > steps || passes(middle) {
-			high = middle
-		} else {
-			low = middle + 1
-		}
-	}
-	if low > steps {
+	})
+	if first > steps {
 		return 0, false
 	}
-	return float64(low) / steps, true
+	return float64(first) / steps, true
 }

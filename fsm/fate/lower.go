@@ -1,5 +1,7 @@
 package fate
 
+import "sort"
+
 // lower returns the lower-case form of a single code point: i for İ, and σ for every Σ.
 func lower(r rune) rune {
 	if r < 0x80 {
@@ -8,19 +10,11 @@ func lower(r rune) rune {
 		}
 		return r
 	}
-	low, high := 0, len(lowerRanges)
-	for low < high {
-		middle := (low + high) / 2
-		if lowerRanges[middle].to < r {
-			low = middle + 1
-		} else {
-			high = middle
-		}
-	}
-	if low == len(lowerRanges) {
+	i := sort.Search(len(lowerRanges), func(i int) bool { return lowerRanges[i].to >= r })
+	if i == len(lowerRanges) {
 		return r
 	}
-	m := &lowerRanges[low]
+	m := &lowerRanges[i]
 	if r < m.from || (r-m.from)%m.step != 0 {
 		return r
 	}

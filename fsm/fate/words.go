@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math/bits"
 	"strings"
+	"unicode/utf8"
 )
 
 // fidelity compares an intent with the name of an operation.
@@ -211,8 +212,8 @@ func contains(s string, words []word, t string, w word) bool {
 // sameWord compares two words in lower case, code point by code point.
 func sameWord(a, b string) bool {
 	for {
-		ra, na := decode(a)
-		rb, nb := decode(b)
+		ra, na := utf8.DecodeRuneInString(a)
+		rb, nb := utf8.DecodeRuneInString(b)
 		if na == 0 || nb == 0 {
 			return na == nb
 		}
@@ -221,17 +222,6 @@ func sameWord(a, b string) bool {
 		}
 		a, b = a[na:], b[nb:]
 	}
-}
-
-// decode returns the first code point of s and its length, 0 at the end.
-func decode(s string) (r rune, length int) {
-	for i, first := range s {
-		if length > 0 {
-			return r, i
-		}
-		r, length = first, len(s)
-	}
-	return r, length
 }
 
 // splitWords returns the distinct words of a string in lower case, in order of appearance. A string of more than [IntentBytesMax] bytes has none.

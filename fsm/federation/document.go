@@ -12,8 +12,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/zeebo/blake3"
-
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/pci"
@@ -21,18 +19,17 @@ import (
 
 // Limits of a document.
 const (
-	DocumentBytesMax  = 1 << 20
-	RegionsMax        = 149 // a note has at most 100 signatures, and a certificate a quorum of them
-	OperatorsMax      = 16  // for each region
-	FormerKeysMax     = 64  // for each region, in one generation
-	AddressesMax      = 8   // for each voter
-	AddressBytesMax   = 256
-	documentDepthMax  = 9 // one more than a constitution's
-	documentDomain    = "bizra-federation-v1:"
-	documentFormat    = 1
-	marketFormat      = 2 // if a region has a market
-	keyHexBytes       = 64
-	versionAdvanceMax = exactMax
+	DocumentBytesMax = 1 << 20
+	RegionsMax       = 149 // a note has at most 100 signatures, and a certificate a quorum of them
+	OperatorsMax     = 16  // for each region
+	FormerKeysMax    = 64  // for each region, in one generation
+	AddressesMax     = 8   // for each voter
+	AddressBytesMax  = 256
+	documentDepthMax = 9 // one more than a constitution's
+	documentDomain   = "bizra-federation-v1:"
+	documentFormat   = 1
+	marketFormat     = 2 // if a region has a market
+	keyHexBytes      = 64
 )
 
 const generationForm = "it is the version of the document with which the region's ledger began, and is left out if that is the first"
@@ -197,7 +194,7 @@ func (d *Document) Digest() [32]byte {
 	if d.form != nil && d.form.of == d {
 		return d.form.digest
 	}
-	return blake3.Sum256(append([]byte(documentDomain), d.Canonical()...))
+	return DigestOf(d.Canonical())
 }
 
 // Canonical returns the document as canonical JSON, as defined by package pci. The caller must not change it.
@@ -344,8 +341,8 @@ func (d *Document) Check() error {
 }
 
 func (d *Document) checkRegions() error {
-	if d.Version < 1 || d.Version > versionAdvanceMax {
-		return fmt.Errorf("federation document: version %d: it must be from 1 to %d", d.Version, int64(versionAdvanceMax))
+	if d.Version < 1 || d.Version > exactMax {
+		return fmt.Errorf("federation document: version %d: it must be from 1 to %d", d.Version, int64(exactMax))
 	}
 	if first := d.Previous == [32]byte{}; first != (d.Version == 1) {
 		return fmt.Errorf("federation document: version %d: every version but the first names the digest of the one before in previous; `bizra federation amend` makes it", d.Version)
@@ -357,7 +354,7 @@ func (d *Document) checkRegions() error {
 		return fmt.Errorf("federation document: %d regions: there must be 1 to %d", len(d.Regions), RegionsMax)
 	}
 	keys := map[Key]string{}
-	names := map[string]string{}
+	names := map[string]bool{}
 	for i := range d.Regions {
 		r := &d.Regions[i]
 		if i > 0 && d.Regions[i-1].Name >= r.Name {
@@ -374,7 +371,7 @@ func (d *Document) checkRegions() error {
 	return nil
 }
 
-func (r *Region) check(version int64, keys map[Key]string, names map[string]string) error {
+func (r *Region) check(version int64, keys map[Key]string, names map[string]bool) error {
 	if !IsName(r.Name) {
 		return fmt.Errorf(nameForm, nameBytesMax)
 	}
@@ -444,13 +441,13 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]stri
 	return checkMarket(r.Market)
 }
 
-func (v *Voter) check(names map[string]string) error {
+func (v *Voter) check(names map[string]bool) error {
 	if !isWord(v.Name, voterNameBytesMax, lowerDigits) {
 		return fmt.Errorf("voter %q: "+nameForm, v.Name, voterNameBytesMax)
 	}
-	if _, twice := names[v.Name]; twice {
+	if names[v.Name] {
 		return fmt.Errorf("voter %q: the name is used twice", v.Name)
 	}
-	names[v.Name] = v.Name
+	names[v.Name] = true
 	return CheckAddresses(v.Addresses)
 }
