@@ -171,12 +171,12 @@ func sameLedgers(a, b *federation.Document) bool {
 }
 
 func (n *Node) openCopy(region string) (follow.CopyReplica, error) {
+	dir, cfg := n.copyFolder(region), fsm.Config{Region: region, Own: n.Document(), Rules: n.cfg.Rules}
+	if open := n.cfg.Memo.OpenCopy; open != nil {
+		return open(dir, cfg)
+	}
 	cache := max(copiesCacheBytes/(len(n.Document().Regions)-1), copyCacheBytesLeast)
-	return n.cfg.Env.OpenCopy(n.copyFolder(region), pebblestore.Options{Series: fsm.Series(), CacheBytes: int64(cache), Logger: n.log}, fsm.Config{Region: region, Own: n.Document(), Rules: n.cfg.Rules})
-}
-
-func (e osEnv) OpenCopy(dir string, o pebblestore.Options, cfg fsm.Config) (follow.CopyReplica, error) {
-	st, err := e.OpenStore(dir, o)
+	st, err := n.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), CacheBytes: int64(cache), Logger: n.log})
 	if err != nil {
 		return nil, copyOpenError(err)
 	}

@@ -31,10 +31,6 @@ type Env interface {
 	OpenStore(dir string, o pebblestore.Options) (store.Store, error)
 	// RemoveStore removes a store if it exists.
 	RemoveStore(dir string) error
-	// OpenCopy opens a copy of another region's ledger. [follow.CopiesConfig.Open] describes its errors.
-	OpenCopy(dir string, o pebblestore.Options, cfg fsm.Config) (follow.CopyReplica, error)
-	// OpenMemberState opens a member's state.
-	OpenMemberState(dir string, o pebblestore.Options, cfg fsm.Config) (MemberState, error)
 	// BookPath returns the file of the address book, or "" to keep it in memory.
 	BookPath(home *Home) string
 	// Registry returns the registry for the node's metrics. Nodes with the same registry share them.
@@ -43,7 +39,7 @@ type Env interface {
 	Wall() time.Time
 }
 
-// Memo replaces pure functions by versions that share their results between the nodes of one process. The simulator uses it.
+// Memo replaces functions by versions that share their results between the nodes of one process. The simulator uses it.
 // Each field may be nil.
 type Memo struct {
 	OpenEntries   follow.OpenEntries                                            // [follow.ParseEntries]
@@ -52,6 +48,10 @@ type Memo struct {
 	Credential    func([]byte, *federation.Document) (*p2p.Credential, error)   // [p2p.NewCredential]
 	Verify        members.Verify                                                // [members.Config.Verify]
 	Share         func(id string, data []byte) []byte                           // [gossip.Config.Share]
+
+	// These two replace a state machine and its store by a position in a ledger that several nodes share.
+	OpenCopy        func(dir string, cfg fsm.Config) (follow.CopyReplica, error) // [follow.OpenCopy]
+	OpenMemberState func(dir string, cfg fsm.Config) (MemberState, error)        // [OpenMemberState]
 }
 
 // MemberState is the state of a member. Only one goroutine at a time may change it; any may read it.
@@ -90,14 +90,6 @@ type storedMember struct{ fsm.Stored }
 func (f *storedMember) Certify(signed []byte) error {
 	_, err := f.ApplyCertificate(signed) // an error means that the seal is missing or already certified
 	return err
-}
-
-func (e osEnv) OpenMemberState(dir string, o pebblestore.Options, cfg fsm.Config) (MemberState, error) {
-	st, err := e.OpenStore(dir, o)
-	if err != nil {
-		return nil, err
-	}
-	return OpenMemberState(st, cfg)
 }
 
 // OpenMemberState opens a member's state in a store. It closes the store if that fails; otherwise Close does.

@@ -148,17 +148,18 @@ func (n *Node) startMember() error {
 
 // openMember opens the state and creates its follower. The follower must run with the returned context.
 func (n *Node) openMember(ctx context.Context, suspects []peer.ID, kept bool) (context.Context, *member, error) {
-	o, state, err := n.state.openMember(n.home.path(folderFollow))
+	state, err := n.state.openMember(n.home.path(folderFollow))
 	if err != nil {
 		return nil, nil, err
 	}
+	machine := n.state.setCurrent(&sharedMachine{machine: state}, state.Size())
 	following, abandon := context.WithCancelCause(ctx)
-	m := &member{MemberState: state, machine: o, node: n, abandon: abandon, lastCopy: kept}
+	m := &member{MemberState: state, machine: machine, node: n, abandon: abandon, lastCopy: kept}
 	m.follower, err = follow.New(follow.Config{Host: n.host, Region: n.home.Identity.Region, Replica: m, Peers: n.peers.Region, Voters: n.voterPeers, Suspects: suspects,
 		OnAdvance: n.onAdvance, OnExecuted: func(*fsm.Seal) {}, OpenEntries: n.cfg.Memo.OpenEntries, Metrics: n.registry, Logger: n.log})
 	if err != nil {
 		abandon(nil)
-		return nil, nil, errors.Join(err, o.Close())
+		return nil, nil, errors.Join(err, machine.Close())
 	}
 	n.member.Store(m)
 	return following, m, nil

@@ -60,13 +60,16 @@ func (s *state) open(dir string) (*sharedMachine, error) {
 	return s.setCurrent(&sharedMachine{StateMachine: stored, machine: stored}, m.Size()), nil
 }
 
-// openMember opens a member's state and makes it the current one.
-func (s *state) openMember(dir string) (*sharedMachine, MemberState, error) {
-	m, err := s.node.cfg.Env.OpenMemberState(dir, s.storeOptions(0), s.machineConfig())
-	if err != nil {
-		return nil, nil, err
+// openMember opens a member's state.
+func (s *state) openMember(dir string) (MemberState, error) {
+	if open := s.node.cfg.Memo.OpenMemberState; open != nil {
+		return open(dir, s.machineConfig())
 	}
-	return s.setCurrent(&sharedMachine{machine: m}, m.Size()), m, nil
+	st, err := s.node.cfg.Env.OpenStore(dir, s.storeOptions(0))
+	if err != nil {
+		return nil, err
+	}
+	return OpenMemberState(st, s.machineConfig())
 }
 
 func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {

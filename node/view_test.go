@@ -85,10 +85,11 @@ func TestCertificateForAMemberThatEnds(t *testing.T) {
 	seal := r.Seal()
 	cert := r.Certify(seal)
 	n := nodeOf(t, r)
-	o, followed, err := n.state.openMember(t.TempDir())
+	followed, err := n.state.openMember(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
+	o := n.state.setCurrent(&sharedMachine{machine: followed}, followed.Size())
 	n.certificates.add(attest.NewCertificate{Origin: "a", Size: seal.Size, Note: cert})
 	m := &member{MemberState: followed, machine: o, node: n}
 	if err := m.recordCertificate(); err != nil {

@@ -75,9 +75,14 @@ func newMemo() *memo {
 	return &memo{counts: map[string]memoCount{}, ledgers: map[ledgerKey]*sharedLedger{}}
 }
 
-// functions returns the memo for a node's configuration.
-func (m *memo) functions() node.Memo {
-	return node.Memo{OpenEntries: m.OpenEntries, OpenStatement: m.OpenStatement, Directory: m.Directory, Credential: m.Credential, Verify: m.Verify, Share: m.Share}
+// functions returns the memo for the configuration of a node with the given disk.
+func (m *memo) functions(on *mount, shareLedgers bool) node.Memo {
+	f := node.Memo{OpenEntries: m.OpenEntries, OpenStatement: m.OpenStatement, Directory: m.Directory, Credential: m.Credential, Verify: m.Verify, Share: m.Share}
+	if shareLedgers {
+		f.OpenCopy = func(dir string, cfg fsm.Config) (follow.CopyReplica, error) { return m.openCopy(on, dir, cfg) }
+		f.OpenMemberState = func(dir string, cfg fsm.Config) (node.MemberState, error) { return m.openMemberState(on, dir, cfg) }
+	}
+	return f
 }
 
 // sharesLedgers reports whether nodes share the copies of ledgers that they all have.

@@ -18,7 +18,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -90,7 +89,7 @@ func (n *Node) Start(ctx context.Context) error {
 	cfg := node.Config{Home: n.dir, Version: "sim", Raft: raft, Env: g, Hooks: n.world.Auditor.watch(n), Rules: n.rules, Log: n.world.cfg.Logger}
 	cfg.Hooks.Publish = func(t attest.Topic) { n.world.cfg.publishing(n, t) }
 	if !n.world.cfg.NoMemo {
-		cfg.Memo = n.world.memo.functions()
+		cfg.Memo = n.world.memo.functions(g.mount, n.world.sharesLedgers())
 	}
 	up, err := node.Start(ctx, cfg)
 	if err != nil {
@@ -171,28 +170,6 @@ func (g *nodeEnv) Registry() *prometheus.Registry { return g.node.world.metrics 
 
 func (g *nodeEnv) OpenStore(dir string, _ pebblestore.Options) (store.Store, error) {
 	return g.mount.open(dir)
-}
-
-func (g *nodeEnv) OpenCopy(dir string, _ pebblestore.Options, cfg fsm.Config) (follow.CopyReplica, error) {
-	if g.node.world.sharesLedgers() {
-		return g.node.world.memo.openCopy(g.mount, dir, cfg)
-	}
-	st, err := g.mount.open(dir)
-	if err != nil {
-		return nil, err
-	}
-	return follow.OpenCopy(st, cfg)
-}
-
-func (g *nodeEnv) OpenMemberState(dir string, _ pebblestore.Options, cfg fsm.Config) (node.MemberState, error) {
-	if g.node.world.sharesLedgers() {
-		return g.node.world.memo.openMemberState(g.mount, dir, cfg)
-	}
-	st, err := g.mount.open(dir)
-	if err != nil {
-		return nil, err
-	}
-	return node.OpenMemberState(st, cfg)
 }
 
 func (g *nodeEnv) RemoveStore(dir string) error { return g.mount.remove(dir) }

@@ -16,8 +16,6 @@ const encodingVersion = 1
 const (
 	headerBytes = 3 + 4*8
 	valueBytes  = 8
-	// EncodedBytesMax is the size of the largest encoded unit.
-	EncodedBytesMax = headerBytes + WindowMax*valueBytes
 )
 
 // AppendBinary appends the unit's encoding, which has 35 + 8·[Unit.Count] bytes: the version (1), the window size and the count, followed by

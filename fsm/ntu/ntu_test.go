@@ -267,7 +267,7 @@ func TestPriors(t *testing.T) {
 
 func TestNoAllocation(t *testing.T) {
 	u := mustNew(t, Config{Window: 12})
-	buffer := make([]byte, 0, EncodedBytesMax)
+	buffer := make([]byte, 0, headerBytes+WindowMax*valueBytes)
 	v := 0.0
 	if n := testing.AllocsPerRun(1000, func() {
 		v += 0.37
@@ -393,7 +393,7 @@ func BenchmarkMarshal(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	buffer := make([]byte, 0, EncodedBytesMax)
+	buffer := make([]byte, 0, headerBytes+WindowMax*valueBytes)
 	b.ReportAllocs()
 	for b.Loop() {
 		encoded, err := u.AppendBinary(buffer)
