@@ -162,7 +162,8 @@ func (w *witnesses) newest(v *fsm.View, x *witness) (n *witnessRequest, err erro
 	if n.proof, err = v.Ledger().ConsistencyProof(x.known, n.c.Size); err != nil {
 		return nil, err
 	}
-	return n, n.sign(region)
+	err = n.sign(region)
+	return n, err
 }
 
 // sign removes all signatures but the origin's. A witness needs only that one and rejects long requests.

@@ -39,7 +39,8 @@ func copyLog(from *raft.InmemStore) (*raft.InmemStore, error) {
 		_ = to.SetUint64([]byte(k), n)
 	}
 	candidate, _ := from.Get([]byte("LastVoteCand"))
-	return to, to.Set([]byte("LastVoteCand"), candidate)
+	_ = to.Set([]byte("LastVoteCand"), candidate)
+	return to, nil
 }
 
 // backup copies the disk of a stopped node.

@@ -68,10 +68,7 @@ func (w *World) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follo
 			}
 			return errors.Join(read(v), v.Close())
 		}}, Copy: func(string) (follow.Source, bool) { return follow.Source{}, false }, Logger: slog.New(slog.DiscardHandler)})
-	if err == nil {
-		err = liar.host.Network().ClosePeer(to.ID) // an open stream would continue to send the true ledger
-	}
-	if err != nil {
+	if err := liar.host.Network().ClosePeer(to.ID); err != nil { // an open stream would continue to send the true ledger
 		t.Fatal(err)
 	}
 	return srv

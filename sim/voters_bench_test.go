@@ -149,8 +149,8 @@ func BenchmarkVoters(b *testing.B) {
 				b.Fatalf("%d of %d certificates were timed", len(all), votersCertificates)
 			}
 			slices.Sort(all)
-			for kind, n := range v.world.Memo() {
-				b.Logf("%s: %d real, %d memoised", kind, n.Real, n.Memoised)
+			for _, n := range v.world.Memo() {
+				b.Logf("%s: %d real, %d memoised", n.Kind, n.Real, n.Memoised)
 			}
 			b.ReportMetric(float64(all[len(all)/2].Milliseconds()), "ms-certificate")
 			b.ReportMetric(worst, "of-floor-worst")

@@ -115,7 +115,8 @@ func readBody(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, []
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
-	return c, c.Body(), CheckDocument(c, doc)
+	body := c.Body()
+	return c, body, CheckDocument(c, doc)
 }
 
 // Verify verifies a certificate with the federation document. It must contain the origin's signature, then exactly one cosignature less
