@@ -157,7 +157,7 @@ func (a *Agent) SubmitAll(ctx context.Context, steps []Step) ([]Acked, error) {
 	}
 	a.Record.sending(len(steps))
 	defer a.Record.sending(-len(steps))
-	outcomes, err := untilDecided(ctx, func() ([]client.Outcome, error) { return a.Client.SubmitAll(ctx, wire) })
+	outcomes, err := untilDecided(ctx, func() ([]client.ProofResult, error) { return a.Client.SubmitAll(ctx, wire) })
 	if err != nil {
 		return nil, err
 	}
