@@ -104,7 +104,7 @@ func TestChart(t *testing.T) {
 		values string
 		want   []string
 	}{
-		"defaults": {"", []string{"StatefulSet acme", "Service acme-nodes", "Service acme", "PodDisruptionBudget acme", "NetworkPolicy acme", "ConfigMap acme"}},
+		"defaults":   {"", []string{"StatefulSet acme", "Service acme-nodes", "Service acme", "PodDisruptionBudget acme", "NetworkPolicy acme", "ConfigMap acme"}},
 		"everything": {everything, []string{"StatefulSet acme", "ServiceMonitor acme", "PrometheusRule acme", "StatefulSet acme-members", "HorizontalPodAutoscaler acme-members"}},
 	} {
 		objects := render(t, c.values)
