@@ -88,7 +88,7 @@ func TestLabelledChanges(t *testing.T) {
 		"pg_restore -h orders-db1 -d x a.dump", "mongorestore --host orders-db1 dump", "mongoimport --uri mongodb://orders-db1/x a.json", "mysqlimport -h orders-db1 x a.txt",
 		"mysqladmin -h orders-db1 shutdown", "mariadb-admin -h orders-db1 flush-hosts", "createdb -h orders-db1 x", "dropuser -h orders-db1 ada", "export PGSERVICE=orders-db1; reindexdb x",
 		"docker -H web5 run -d nginx", "docker -H=web5 kill shop", "docker --host=ssh://web5 pull nginx", "docker -H web5 compose down", "docker -H web5 system prune -f", "docker -H web5 cp a shop:/a",
-		"docker -l debug --tlscacert ca.pem -H web5 stop shop", "docker -H web5 pause shop", "export DOCKER_CONTEXT=web5; docker stop shop", "podman --url ssh://web5 stop shop",
+		"docker -l debug --tlscacert ca.pem -H web5 stop shop", "docker -H web5 pause shop", "docker -H web5 stop search", "docker -H web5 restart events", "export DOCKER_CONTEXT=web5; docker stop shop", "podman --url ssh://web5 stop shop",
 		"podman --connection web5 stop shop", "export CONTAINER_HOST=ssh://web5; podman stop shop",
 	} {
 		found := g.Examine(bash(command))

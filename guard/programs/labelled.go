@@ -108,12 +108,16 @@ func changesContainers(ops []string) bool {
 	if first(ops) == "cp" {
 		return strings.Contains(last(ops), ":")
 	}
-	return len(ops) > 0 && !match.Any(ops[:min(2, len(ops))], dockerReads...)
+	if len(ops) > 1 && match.In(ops[0], dockerGroups...) {
+		ops = ops[1:] // otherwise the second word is a name, which may look like a verb
+	}
+	return len(ops) > 0 && !match.In(ops[0], dockerReads...)
 }
 
 var (
-	dockerReads = strings.Fields("exec ps ls list images logs inspect stats top port diff events info version history df config search save export wait login logout context")
-	ftpWrites   = strings.Fields("put mput reput rm mrm rmdir delete mdelete mkdir rename mv ln symlink chmod chown chgrp -R --reverse")
+	dockerGroups = strings.Fields("compose container image volume network system service stack node secret config plugin builder buildx manifest checkpoint trust pod")
+	dockerReads  = strings.Fields("exec ps ls list images logs inspect stats top port diff events info version history df config search save export wait login logout context")
+	ftpWrites    = strings.Fields("put mput reput rm mrm rmdir delete mdelete mkdir rename mv ln symlink chmod chown chgrp -R --reverse")
 )
 
 // copiesTo reports whether a command copies files to another machine, or changes them there. Commands that the guard has not seen may do so.
