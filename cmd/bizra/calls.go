@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -74,7 +75,32 @@ func openLocalCalls(ctx context.Context) (*localCalls, error) {
 
 // List lists the calls that a query selects.
 func (l *localCalls) List(ctx context.Context, q client.ActivityQuery) (*client.Activity, error) {
-	return searchFresh(ctx, l, q, l.Index.List)
+	found, err := searchFresh(ctx, l, q, l.Index.List)
+	if err != nil {
+		return nil, err
+	}
+	for i := range found.Calls {
+		nameEntry(&found.Calls[i])
+	}
+	return found, nil
+}
+
+// Get returns a call by an id from [localCalls.List].
+func (l *localCalls) Get(ctx context.Context, id string) (*client.Call, error) {
+	c, err := l.Index.Get(ctx, strings.TrimPrefix(id, entryPrefix))
+	if err == nil {
+		nameEntry(c)
+	}
+	return c, err
+}
+
+const entryPrefix = "entry-"
+
+// nameEntry renames a call whose id is the index of its entry, because `bizra log show 5` means the fifth newest call.
+func nameEntry(c *client.Call) {
+	if c.Entry != nil && c.ID == strconv.FormatInt(*c.Entry, 10) {
+		c.ID = entryPrefix + c.ID
+	}
 }
 
 // Agents lists the agents whose calls a query selects.

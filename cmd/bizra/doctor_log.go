@@ -68,7 +68,7 @@ func compareLog(ctx context.Context, h *hook.Home, only ...string) (same int, di
 func markChanged(ctx context.Context, h *hook.Home, calls []client.Call) {
 	byID := map[string]*client.Call{}
 	for i, c := range calls {
-		if strings.Trim(c.ID, "0123456789") != "" { // otherwise the id is that of an entry
+		if !strings.HasPrefix(c.ID, entryPrefix) { // the log does not have these calls
 			byID[c.ID] = &calls[i]
 		}
 	}
