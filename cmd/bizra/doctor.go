@@ -112,10 +112,12 @@ func checkFolders(cmd *cobra.Command, folders []string) ([]finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	home := must(openUserHome())            // settingsOf has found it
-	records, err := hook.Open(string(home)) // the hook does the same when a CLI runs it
-	if err != nil {
-		return nil, err
+	home := must(openUserHome()) // settingsOf has found it
+	var records *hook.Home
+	if exists(string(home)) { // opening would create it, and other commands would then believe that bizra is set up
+		if records, err = hook.Open(string(home)); err != nil { // the hook does the same when a CLI runs it
+			return nil, err
+		}
 	}
 	if len(folders) == 0 {
 		folders = []string{"."}
@@ -142,7 +144,10 @@ func checkFolders(cmd *cobra.Command, folders []string) ([]finding, error) {
 		})
 	}
 	checks.Wait()
-	if len(names) == 0 && home.hasRegion() {
+	if cmd.Context().Err() != nil { // the checks that were cut short have found nothing out
+		return nil, errInterrupted
+	}
+	if len(names) == 0 && records != nil && home.hasRegion() {
 		return slices.Concat(findings, []finding{checkLog(ctx, records)}), nil
 	}
 	return findings, nil

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -8,6 +9,19 @@ import (
 	"testing"
 	"time"
 )
+
+// TestInterruptedDoctor checks that Ctrl-C is not reported as a fault of an agent CLI.
+func TestInterruptedDoctor(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("BIZRA_HOME", "")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	var out strings.Builder
+	run(ctx, []string{"doctor", "--cli", "claude"}, strings.NewReader(""), &out, &out)
+	if want := "bizra: " + errInterrupted.Error() + "\n"; out.String() != want {
+		t.Errorf("an interrupted doctor printed %q, want %q", out.String(), want)
+	}
+}
 
 // TestDoctorOfACertificate checks certificates that have expired or will expire soon.
 func TestDoctorOfACertificate(t *testing.T) {

@@ -207,6 +207,8 @@ func (s *laptopStatus) writeRegion(line func(name, format string, args ...any)) 
 	switch {
 	case s.Joined && s.Problem != "":
 		line("records", "go to region %s of %s; %s", s.Region, s.Federation, s.Problem)
+	case s.Joined && s.Process == 0: // only the service knows the size of the ledger
+		line("records", "go to region %s of %s when the service runs", s.Region, s.Federation)
 	case s.Joined:
 		line("records", "go to region %s of %s, %s", s.Region, s.Federation, words.Count(s.Entries, "entry", "entries"))
 	case s.Problem != "":

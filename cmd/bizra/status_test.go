@@ -75,6 +75,7 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 		"the team is silent": {func(s *laptopStatus) {
 			s.Joined, s.Region, s.Federation, s.Problem = true, "eu", "acme", "no node of region eu answers"
 		}, "go to region eu of acme; no node of region eu answers"},
+		"joined, but stopped":    {func(s *laptopStatus) { s.Joined, s.Process = true, 0 }, "when the service runs"},
 		"records are not sent":   {func(s *laptopStatus) { s.Unsent, s.Oldest = 3, &hook.Unsent{At: "today", Problem: "unknown\nagent"} }, "3 records; the oldest is of today: unknown; agent"},
 		"records wait":           {func(s *laptopStatus) { s.Process, s.Unsent = 0, 3 }, "3 records, waiting for the service"},
 		"records are refused":    {func(s *laptopStatus) { s.Refused = 2 }, "2 records that every region would refuse; `bizra hook status` says where"},
