@@ -75,7 +75,7 @@ that the SSH agent asks you each time.`,
   bizra approve k7f2 --for 1h
   bizra approve k7f2 --deny`,
 		RunE: withHome(runApprove)}
-	restrict(c, "for", c.Flags().Duration("for", 0, "approve every repetition of the call for this long"), fmt.Sprintf("it must be at most %v", approveForMax), between(0, approveForMax))
+	restrict(c, "for", c.Flags().Duration("for", 0, "approve every repetition of the call for this long"), fmt.Sprintf("it must be above 0 and at most %v", approveForMax), between(0, approveForMax))
 	c.Flags().Bool("deny", false, "deny the call and remove it from the list")
 	c.Flags().String("key", "", "the approver's key file (default: "+hook.FileApprover+" in ~/.bizra)")
 	return c

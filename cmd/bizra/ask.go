@@ -104,7 +104,7 @@ func isTerminal(r io.Reader) bool {
 func askPassphrase(text string) ([]byte, error) {
 	tty, err := os.OpenFile("/dev/tty", os.O_RDWR, 0)
 	if err != nil {
-		return nil, fmt.Errorf("ask for the passphrase: there is no terminal: %w", err)
+		return nil, fmt.Errorf("there is no terminal to ask you for the passphrase: run the command in one (%w)", err)
 	}
 	defer tty.Close()
 	before, err := term.MakeRaw(int(tty.Fd()))

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -70,6 +71,9 @@ func runAudit(cmd *cobra.Command, _ []string) (err error) {
 	if len(urls) == 1 && exists(urls[0]) {
 		cfg.Source = backup.Dir(urls[0])
 	} else {
+		if !strings.Contains(urls[0], "://") {
+			return usagef("--from %q: it must be the directory of a backup, or a URL such as %s", urls[0], nodeDefault)
+		}
 		source, err := client.New(client.Config{URLs: urls, RetriesMax: auditRetriesMax, Stale: true, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)})
 		if err != nil {
 			return &usageError{err}

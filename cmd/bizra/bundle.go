@@ -162,7 +162,7 @@ func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 		err = notFound(session, err)
 	} else {
 		text, err = c.Bundle(ctx, args[0], wait)
-		err = ifNotFound(err, "the region has no entry for proof %s: a proof that is refused before the Ihsan gate gets none", args[0])
+		err = ifNotFound(err, "the region has no entry for proof %s: check the digest and --node. Some refused proofs get no entry; their receipt has no index", args[0])
 	}
 	if errors.Is(err, client.ErrNotYet) {
 		return nil, fmt.Errorf("no certificate covers it yet: %s", whyNotAttested(cmd.Context(), c))

@@ -101,8 +101,8 @@ func sameShape(cmd *cobra.Command, dir string, doc *federation.Document) error {
 func startDev(cmd *cobra.Command, dir string, doc *federation.Document, log *slog.Logger) (nodes []*node.Node, err error) {
 	host, text, err := net.SplitHostPort(textFlag(cmd, "http"))
 	port, perr := strconv.Atoi(text)
-	if err := errors.Join(err, perr); err != nil {
-		return nil, usagef("--http: it must be HOST:PORT such as %s: %w", httpDefault, err)
+	if err != nil || perr != nil {
+		return nil, usagef("--http %q: it must be HOST:PORT, such as %s", textFlag(cmd, "http"), httpDefault)
 	}
 	for _, r := range doc.Regions {
 		for _, v := range r.Voters {

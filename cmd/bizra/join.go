@@ -311,7 +311,7 @@ func (h *installation) showTeam(cmd *cobra.Command, t *team) error {
 			case a.approver:
 				flag = "--approver-agent "
 			case i == 0: // this machine, which sends the records of all agents
-				when, until = " once an operator there has registered your agents:", "they wait on this machine, and your agents stay governed"
+				when, until = " once an operator there has registered your agents:", "the records wait on this machine, and your agents stay governed"
 			case len(result.Unregistered) == 0:
 				when, until = ", but an operator there must register more agents:", "the records of these agents wait on this machine"
 			}

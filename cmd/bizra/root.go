@@ -106,10 +106,15 @@ Environment variables:
   bizra log                         # what they did
   bizra check 'git push --force'    # what bizra would answer`)
 	root.PersistentFlags().Bool("json", false, "print JSON, for errors too")
+	root.Version = programVersion()
 	root.SilenceUsage, root.SilenceErrors = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		var invalid *pflag.InvalidValueError
-		if errors.As(err, &invalid) && errors.Is(err, strconv.ErrSyntax) {
+		switch {
+		case !errors.As(err, &invalid):
+		case invalid.GetFlag().Value.Type() == "duration":
+			err = fmt.Errorf("--%s %s: it must be a time in s, m or h, such as 90s or 24h", invalid.GetFlag().Name, invalid.GetValue())
+		case errors.Is(err, strconv.ErrSyntax):
 			err = fmt.Errorf("--%s %s: it must be a number", invalid.GetFlag().Name, invalid.GetValue())
 		}
 		return &usageError{err}

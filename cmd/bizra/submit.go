@@ -48,7 +48,8 @@ The exit code is 3 if a proof was refused, and 1 if a proof was left undecided o
 	addNodeFlag(c)
 	addSignerFlags(c)
 	addWaitFlags(c)
-	c.Flags().String("texts", client.TextsBeside, "where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)")
+	restrict(c, "texts", c.Flags().String("texts", client.TextsBeside, "where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)"),
+		"it must be beside, none or plain", oneOf(client.TextsBeside, client.TextsNone, client.TextsPlain))
 	c.Flags().Bool("sign-only", false, "print the signed envelopes with their texts, and submit nothing")
 	c.Flags().String("node-key", "", "key file for the connection if --node is a multiaddr: of an agent, an operator or a node that is not running (default: --key, else a new key)")
 	c.Flags().String("federation", "", "federation document with the rules in force (default: ask the node)")
