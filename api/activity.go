@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/activity"
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/fsm"
 )
 
 func (s *Server) calls(r *http.Request, a args) (*reply, error) {
@@ -44,8 +45,8 @@ func (s *Server) fromIndex(r *http.Request, read func(ctx context.Context, attes
 	if s.cfg.Activity == nil {
 		return nil, failf(http.StatusNotFound, "This node has no index of calls: it was started with --activity=false, or its log says why. Ask another node of the region.")
 	}
-	return s.workView(r.Context(), Stale, func(ctx context.Context, v View) (*reply, error) {
-		err := s.cfg.Activity.UpTo(ctx, v.Entries())
+	return s.workView(r.Context(), Stale, func(ctx context.Context, v view) (*reply, error) {
+		err := s.cfg.Activity.UpTo(ctx, v.size)
 		if b, ok := errors.AsType[*activity.Behind](err); ok {
 			return nil, &Unavailable{Reason: b.Error(), RetryAfter: indexPause, Err: err}
 		}
@@ -59,7 +60,7 @@ func (s *Server) fromIndex(r *http.Request, read func(ctx context.Context, attes
 		x, err := read(ctx, size)
 		switch {
 		case errors.Is(err, activity.ErrNotFound):
-			err = errors.Join(ErrNotFound, err)
+			err = errors.Join(fsm.ErrNotFound, err)
 		case errors.Is(err, activity.ErrSlow):
 			err = failf(http.StatusBadRequest, "This search takes too long: choose a shorter period, or search for whole words.")
 		case errors.Is(err, activity.ErrDamaged):

@@ -9,6 +9,9 @@ import (
 	"github.com/bizra/bizra/activity"
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/internal/testregion"
 )
 
 func TestCallsNeedWhatEntriesNeed(t *testing.T) {
@@ -27,7 +30,12 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	open, _ := newServer(t, &fake{size: -1}, api.Config{Activity: x, OpenEntries: true}) // the ledger is empty, so that nothing is to be read first
+	machine, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	empty := &testregion.Region{Machine: machine}
+	open, _ := newServer(t, &fake{region: empty}, api.Config{Activity: x, OpenEntries: true}) // the ledger is empty, so that nothing is to be read first
 	closed, _ := newServer(t, &fake{}, api.Config{Activity: x})
 	none, _ := newServer(t, &fake{}, api.Config{OpenEntries: true})
 	for _, c := range []struct {

@@ -71,9 +71,9 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 		st.next = a.number(fromParam, -1)
 	}
 	// Return an error before the stream begins.
-	if _, err := s.workView(r.Context(), Stale, func(_ context.Context, v View) (*reply, error) {
+	if _, err := s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
 		if st.next < 0 {
-			st.next = v.Entries()
+			st.next = v.size
 		}
 		return &reply{}, nil
 	}); err != nil {
@@ -147,7 +147,7 @@ func (st *stream) look(ctx context.Context) (more bool, err error) {
 
 // temporary returns nil for errors that may disappear, such as a state that is being replaced.
 func temporary(err error) error {
-	if _, ok := errors.AsType[*Unavailable](err); ok {
+	if _, ok := errors.AsType[*Unavailable](err); ok || err == nil {
 		return nil
 	}
 	return fmt.Errorf("look for events: %w", err)
@@ -157,22 +157,25 @@ func (st *stream) wants(kind string) bool { return slices.Contains(st.kinds, kin
 
 // receipts writes the receipts of the next entries. It closes the view before they are sent.
 func (st *stream) receipts(ctx context.Context) (more bool, err error) {
-	v, err := st.server.backend.View(ctx, Stale)
-	if err != nil {
-		return false, temporary(err)
-	}
-	to := min(v.Entries(), st.next+eventsPage)
-	for ; st.next < to && err == nil; st.next++ {
-		var rec *client.Receipt
-		if rec, err = v.ReceiptAt(st.next); rec != nil && err == nil {
-			err = st.event(client.EventReceipt, strconv.FormatInt(st.next, 10), rec)
+	err = st.server.withView(ctx, Stale, func(v view) error {
+		for to := min(v.size, st.next+eventsPage); st.next < to; st.next++ {
+			e, err := v.Entry(st.next)
+			if err != nil {
+				return err
+			}
+			if e.Envelope == nil {
+				continue
+			}
+			rec, err := v.receipt(e)
+			if err != nil {
+				return err
+			}
+			st.event(client.EventReceipt, strconv.FormatInt(st.next, 10), rec)
 		}
-	}
-	more = st.next < v.Entries()
-	if err := errors.Join(err, v.Close()); err != nil {
-		return false, fmt.Errorf("read receipts: %w", err)
-	}
-	return more, nil
+		more = st.next < v.size
+		return nil
+	})
+	return more, temporary(err)
 }
 
 func (st *stream) certificates(now []client.CertificateEvent) {
@@ -186,7 +189,7 @@ func (st *stream) certificates(now []client.CertificateEvent) {
 		default:
 			st.told.Certified[at].Size = c.Size
 		}
-		st.tell(client.EventCertificate, c)
+		st.event(client.EventCertificate, "", c)
 	}
 }
 
@@ -194,44 +197,38 @@ func (st *stream) certificates(now []client.CertificateEvent) {
 func (st *stream) local(now client.LocalEvent) {
 	if now.Local != st.told.Local.Local {
 		st.told.Local = now
-		st.tell(client.EventLocal, now)
+		st.event(client.EventLocal, "", now)
 	}
 }
 
 func (st *stream) alarms(now []client.AlarmEvent) {
 	for _, a := range now {
 		if !slices.Contains(st.told.Alarms, a) {
-			st.tell(client.EventAlarm, a)
+			st.event(client.EventAlarm, "", a)
 		}
 	}
 	for _, a := range st.told.Alarms {
 		if !slices.ContainsFunc(now, func(n client.AlarmEvent) bool { return n.Kind == a.Kind && n.Region == a.Region }) {
 			a.Over = true
-			st.tell(client.EventAlarm, a)
+			st.event(client.EventAlarm, "", a)
 		}
 	}
 }
 
-func (st *stream) tell(kind string, data any) {
-	if st.wants(kind) {
-		if err := st.event(kind, "", data); err != nil {
-			panic(err) // strings and numbers only
-		}
+// event writes an event (WHATWG HTML §9.2) if the client wants its kind. The JSON has no line breaks.
+func (st *stream) event(kind, id string, data any) {
+	if !st.wants(kind) {
+		return
 	}
-}
-
-// event writes an event (WHATWG HTML §9.2). The JSON has no line breaks.
-func (st *stream) event(kind, id string, data any) error {
 	text, err := json.Marshal(data)
 	if err != nil {
-		return fmt.Errorf("encode an event: %w", err)
+		panic(err) // strings and finite numbers only
 	}
 	if id != "" {
 		st.buf.WriteString("id: " + id + "\n")
 	}
 	fmt.Fprintf(&st.buf, "event: %s\ndata: %s\n\n", kind, text)
 	st.server.metrics.events.WithLabelValues(kind).Inc()
-	return nil
 }
 
 func (st *stream) send() error {

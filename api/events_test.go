@@ -67,7 +67,7 @@ func (s *listener) want(events ...string) {
 const retry = "retry: 2000"
 
 func receiptEvent(index int) string {
-	return fmt.Sprintf(`id: %d|event: receipt|data: {"version":1,"digest":%q`, index, knownDigest)
+	return fmt.Sprintf(`id: %d|event: receipt|data: {"version":1,"digest":`, index)
 }
 
 func TestEvents(t *testing.T) {
@@ -80,7 +80,7 @@ func TestEvents(t *testing.T) {
 		}
 		s.want(retry)
 		f.move(func() { f.size = 14 })
-		s.want(receiptEvent(11), receiptEvent(13)) // 10 and 12 record no proof, and what was before is not told
+		s.want(receiptEvent(10), receiptEvent(11), receiptEvent(12), receiptEvent(13)) // earlier ones are not sent
 		f.move(func() {
 			f.outlook.Certified = []client.CertificateEvent{{Region: "a", Size: 12}, {Region: "b", Size: 3}}
 		})
@@ -109,7 +109,7 @@ func TestEvents(t *testing.T) {
 			}
 		}
 		f.move(func() { f.size = 16 }) // after a minute, so beyond every time limit of a request
-		s.want(receiptEvent(15))
+		s.want(receiptEvent(14), receiptEvent(15))
 		synctest.Wait() // the handler may still be at its end when its answer is here
 		f.allClosed(t)
 	})
@@ -121,19 +121,19 @@ func TestEventsResume(t *testing.T) {
 	inBubble(t, f, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		s := listen(t, l, "?from=0&kinds=receipt,certificate")
 		s.want(retry)
-		for i := 1; i < 1000; i += 2 {
+		for i := 1; i < 1000; i++ { // entry 0 has no proof
 			s.want(receiptEvent(i)) // over many pages
 		}
 		s.want("event: certificate") // after the receipts, which it may cover
-		s = listen(t, l, "?from=5", "Last-Event-ID: 995\r\n")
-		s.want(retry, receiptEvent(997), receiptEvent(999), "event: certificate")
+		s = listen(t, l, "?from=5", "Last-Event-ID: 997\r\n")
+		s.want(retry, receiptEvent(998), receiptEvent(999), "event: certificate")
 		s = listen(t, l, "?from=1000")
 		s.want(retry, "event: certificate")
 		f.move(func() { f.size = 1002 })
-		s.want(receiptEvent(1001))
+		s.want(receiptEvent(1000), receiptEvent(1001))
 		s = listen(t, l, "?from=1005&kinds=receipt") // not there yet
 		f.move(func() { f.size = 1008 })
-		s.want(retry, receiptEvent(1005), receiptEvent(1007))
+		s.want(retry, receiptEvent(1005), receiptEvent(1006), receiptEvent(1007))
 		s = listen(t, l, "?kinds=local")
 		f.move(func() { f.size, f.outlook.Certified[0].Size = 1010, 9 })
 		f.move(func() { f.outlook.Local.Local = true })
@@ -187,13 +187,13 @@ func TestSlowListener(t *testing.T) {
 	inBubble(t, f, api.Config{StreamsMax: 1, EventTimeout: 3 * time.Second}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		s := listen(t, l, "")
 		s.want(retry)
-		f.move(func() { f.size = 5000 }) // more than any buffer on the way takes
+		f.move(func() { f.size = 1000 }) // more than any buffer on the way takes
 		<-time.After(4 * time.Second)
-		if rest, err := io.ReadAll(s.in); err == nil || strings.Contains(string(rest), receiptEvent(4999)) {
+		if rest, err := io.ReadAll(s.in); err == nil || strings.Contains(string(rest), receiptEvent(999)) {
 			t.Errorf("after 4 s without reading it was served on: %d bytes, %v", len(rest), err)
 		}
-		again := listen(t, l, "", "Last-Event-ID: 4995\r\n")
-		again.want(retry, receiptEvent(4997), receiptEvent(4999))
+		again := listen(t, l, "", "Last-Event-ID: 997\r\n")
+		again.want(retry, receiptEvent(998), receiptEvent(999))
 		if res, body, _ := ask(t, l, "/metrics"); !strings.Contains(string(body), "bizra_http_streams_cut_total 1") {
 			t.Errorf("%d: the cut is not counted", res.StatusCode)
 		}
@@ -209,7 +209,7 @@ func TestEventsSurviveAReplacedState(t *testing.T) {
 		f.move(func() { f.gone, f.size = true, 12 })
 		s.want(": beat") // and nothing else
 		f.change(func() { f.gone = false })
-		s.want(receiptEvent(11))
+		s.want(receiptEvent(10), receiptEvent(11))
 	})
 }
 

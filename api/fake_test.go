@@ -3,6 +3,7 @@ package api_test
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -19,37 +20,38 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/consensus/certificate"
+	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/internal/testregion"
 	"github.com/bizra/bizra/pci"
 )
 
-// fake is a backend that really decodes and verifies proofs. It accepts all valid ones, unless a test changes that.
+// fake is a backend that really decodes and verifies proofs. It accepts all valid ones, unless a test changes that. Its state is that
+// of a real state machine: of region if that is set, and otherwise of the [ledgerOf] size and covers.
 type fake struct {
+	t        testing.TB
 	mu       sync.Mutex
 	batches  [][][]byte // as they came
 	submit   func(ctx context.Context, raw [][]byte) ([]api.Outcome, error)
-	view     func(ctx context.Context, c api.Consistency) (api.View, error)
+	refuse   func(c api.Consistency) error // a view
 	adopt    func(envelope, document []byte) (api.Outcome, error)
 	ready    error
-	sessions []client.Session
-	nodes    []client.Node
 	open     int // views
-	ledger   ledger.View
-	note     []byte // of the newest certificate
-	covers   int64  // entries that it covers
-	size     int64  // entries; 0: 42
+	region   *testregion.Region
+	size     int64 // entries; 0: 42
+	covers   int64 // entries that the newest certificate covers
+	ledgers  map[[2]int64]*testregion.Region
 	outlook  client.Outlook
 	patterns []client.Pattern
 	changed  chan struct{} // nil: never
-	unborn   bool          // the known proof is not there yet
 	gone     bool          // the state is being replaced
+	started  bool          // just now, so it cannot prove sessions
 }
 
 // change changes the backend without a signal.
@@ -113,7 +115,7 @@ func (f *fake) Pattern(_ context.Context, digest [32]byte) (*client.PatternRecor
 			return &client.PatternRecord{Pattern: p, Proof: json.RawMessage(`{}`)}, nil
 		}
 	}
-	return nil, api.ErrNotFound
+	return nil, fsm.ErrNotFound
 }
 
 func (f *fake) Submit(ctx context.Context, raw [][]byte) ([]api.Outcome, error) {
@@ -145,35 +147,67 @@ func (f *fake) Adopt(_ context.Context, envelope, document []byte) (*client.Rece
 
 func hexOf(b [32]byte) string { return hex.EncodeToString(b[:]) }
 
-// Judge has no constitution. It denies actions with the name bad.
-func (f *fake) Judge(_ context.Context, q client.Question) (*client.Judgement, error) {
-	if strings.Contains(string(q.Data), "bad") {
-		return &client.Judgement{DecidedBy: client.DecidedByRule, Ruling: &client.Ruling{Rule: "no-bad"}, PolicyHash: knownDigest}, nil
-	}
-	return &client.Judgement{Passed: true, DecidedBy: client.DecidedByNone, PolicyHash: knownDigest}, nil
-}
-
 func receipt(code pci.Code, digest string) api.Outcome {
 	index := int64(7)
 	return api.Outcome{Receipt: &client.Receipt{Version: 1, Digest: digest, Code: code, Name: code.String(),
 		Message: code.Sentence(), Finality: client.FinalityCommitted, Index: &index}}
 }
 
-func (f *fake) View(ctx context.Context, c api.Consistency) (api.View, error) {
-	if f.view != nil {
-		return f.view(ctx, c)
+// current returns the region. The caller holds mu.
+func (f *fake) current() *testregion.Region {
+	key := [2]int64{cmp.Or(f.size, 42), f.covers}
+	if f.region == nil && f.ledgers[key] == nil {
+		f.ledgers[key] = ledgerOf(f.t, key[0], key[1])
 	}
+	return cmp.Or(f.region, f.ledgers[key])
+}
+
+func (f *fake) View(_ context.Context, c api.Consistency) (*fsm.View, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.gone {
 		return nil, &api.Unavailable{Reason: "The state is being replaced"}
 	}
-	f.open++
-	v := &fakeView{f, f.size, f.covers, f.unborn}
-	if v.size == 0 {
-		v.size = 42
+	if f.refuse != nil {
+		if err := f.refuse(c); err != nil {
+			return nil, err
+		}
 	}
-	return v, nil
+	v, err := f.current().Machine.View()
+	if err == nil {
+		f.open++
+		v.OnClose(func() { f.change(func() { f.open-- }) })
+	}
+	return v, err
+}
+
+func (f *fake) Texts(first, last, _ int64) ([]textstore.Record, int64, error) {
+	return []textstore.Record{{Entry: first, Text: detached.Text{Text: "why"}}}, last + 1, nil
+}
+
+func (f *fake) ProveSession(id string) (*fsm.SessionProof, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.started {
+		return nil, fsm.ErrNoSeal
+	}
+	return f.current().Machine.ProveCertified(id)
+}
+
+func (f *fake) Document(digest [32]byte) []byte {
+	if hexOf(digest) != knownDigest {
+		return nil
+	}
+	return []byte(`{"version":3}`)
+}
+
+// Witnessed returns the signature of a witness.
+func (f *fake) Witnessed(body []byte) [][]byte {
+	line, err := certificate.Cosign(body, "witness", testfed.Key("witness"), testregion.CosignSeconds)
+	if err != nil {
+		panic(err) // the key is in this process
+	}
+	return [][]byte{line}
 }
 
 func (f *fake) Status(context.Context) (*client.Status, error) {
@@ -191,230 +225,75 @@ func (f *fake) Reachability(context.Context) (*client.Reachability, error) {
 }
 func (f *fake) Ready(context.Context) error { return f.ready }
 
+// fed has four regions with markets, and a rule against deleting the home.
+var fed = testfed.New(4, 1, testfed.Market, testfed.Unlimited, testfed.Rules)
+
+// known is the proof in entry 7 of every [ledgerOf] that has so many entries.
+var (
+	known       = fed.Agent("alice", testregion.Start).Sign("session.open", opening("known"), "", func(d *pci.Draft) { d.Nonce, d.EnvelopeID = [32]byte{7}, knownUUID })
+	knownDigest = hexOf(known.Digest())
+)
+
 const knownUUID = "6f1c2f0e-0c39-4c5c-9d0e-3b7d6c2b9a11"
 
-var knownDigest = strings.Repeat("ab", 32)
+func opening(session string) map[string]any { return map[string]any{"region": "a", "session": session} }
 
-func sessionOf(id string) client.Session {
-	return client.Session{ID: id, Agents: []string{}, Tips: []client.Tip{}}
-}
-
-func nodeOf(number int64) client.Node { return client.Node{Number: number, Parents: []string{}} }
-
-// fakeView is the state of the backend when the view was opened.
-type fakeView struct {
-	f      *fake
-	size   int64
-	covers int64
-	unborn bool
-}
-
-func (v *fakeView) Entries() int64 { return v.size }
-
-func (v *fakeView) CertifiedSize() (int64, error) { return v.covers, nil }
-func (v *fakeView) AttestedSize() (int64, error)  { return v.covers, nil }
-
-// knows returns an error unless this is the one known proof, which is entry 7.
-func (v *fakeView) knows(p api.Proof) error {
-	if v.unborn || p.EnvelopeID == "" && hexOf(p.Digest) != knownDigest || p.EnvelopeID != "" && p.EnvelopeID != knownUUID {
-		return api.ErrNotFound
-	}
-	return nil
-}
-
-func (v *fakeView) Receipt(p api.Proof) (*client.Receipt, error) {
-	if err := v.knows(p); err != nil {
-		return nil, err
-	}
-	return v.ReceiptAt(7)
-}
-
-// ReceiptAt returns a receipt for every second entry.
-func (v *fakeView) ReceiptAt(index int64) (*client.Receipt, error) {
-	if index%2 == 0 {
-		return nil, nil
-	}
-	r := receipt(pci.Success, knownDigest).Receipt
-	r.Index = &index
-	if index < v.covers {
-		r.Finality = client.FinalityAttested
-	}
-	return r, nil
-}
-
-func (v *fakeView) Inclusion(p api.Proof) (*client.Inclusion, error) {
-	return &client.Inclusion{Index: 0, Size: 1, Root: knownDigest, LeafHash: knownDigest, Path: []string{}}, v.knows(p)
-}
-
-func (v *fakeView) Bundle(p api.Proof) ([]byte, error) {
-	if err := v.knows(p); err != nil {
-		return nil, err
-	}
-	if v.covers <= 7 {
-		return nil, api.ErrNotAttested
-	}
-	return fmt.Appendf(nil, "{\"bundle\":%d}\n", v.covers), nil
-}
-
-func (v *fakeView) Texts(p api.Proof) ([]detached.Text, error) {
-	return []detached.Text{{Text: "why"}}, v.knows(p)
-}
-
-func (v *fakeView) EntryTexts(from int64) (*client.EntryTexts, error) {
-	return &client.EntryTexts{Texts: []client.EntryText{{Index: from, Salt: strings.Repeat("0", 64), Text: "why"}}}, nil
-}
-
-func (v *fakeView) SessionBundle(id string) ([]byte, error) {
-	if v.covers == 0 {
-		return nil, api.ErrNotAttested
-	}
-	return fmt.Appendf(nil, "{\"session\":%q,\"bundle\":%d}\n", id, v.covers), nil
-}
-
-// Certificates returns one certificate for every ten entries.
-func (v *fakeView) Certificates(after int64, limit int) ([]client.Certificate, error) {
-	var list []client.Certificate
-	for size := after/10*10 + 10; size <= v.covers && len(list) < limit; size += 10 {
-		list = append(list, client.Certificate{Size: size, Note: fmt.Sprint("note ", size)})
-	}
-	return list, nil
-}
-
-func (v *fakeView) DocumentText(digest [32]byte) ([]byte, error) {
-	if hexOf(digest) != knownDigest {
-		return nil, api.ErrNotFound
-	}
-	return []byte(`{"version":3}`), nil
-}
-
-func (v *fakeView) Session(id string) (*client.Session, error) {
-	for _, s := range v.f.sessions {
-		if s.ID == id {
-			return &s, nil
+// ledgerOf returns a region with size entries. Alice has the sessions s, s.1 and "..", and licence 0. There is a certificate for every ten
+// entries up to covers, and one for covers.
+func ledgerOf(t testing.TB, size, covers int64) *testregion.Region {
+	r := testregion.New(t, fed, "a")
+	alice, operator := fed.Agent("alice", r.Now), fed.Operator("a", r.Now)
+	first := []*pci.Envelope{nil, operator.Register("a", alice),
+		alice.Sign("session.open", opening("s"), ""), alice.Sign("session.open", opening("s.1"), ""), alice.Sign("session.open", opening(".."), ""),
+		grant(operator, alice), issue(alice), known}
+	for n := int64(1); n < size; {
+		if n < int64(len(first)) {
+			r.Accept(first[n])
+		} else {
+			r.Accept(alice.Sign("session.open", opening(fmt.Sprint("t", n)), ""))
+		}
+		if n++; n == covers || n < covers && n%10 == 0 {
+			certify(r)
 		}
 	}
-	return nil, api.ErrNotFound
+	return r
 }
 
-func (v *fakeView) Sessions(after string, limit int) ([]client.Session, error) {
-	var page []client.Session
-	for _, s := range v.f.sessions {
-		if s.ID > after && len(page) < limit {
-			page = append(page, s)
-		}
+func grant(operator, agent *testfed.Signer) *pci.Envelope {
+	return operator.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-" + agent.AgentID, "amount_micro": 1_000_000_000}, "")
+}
+
+func issue(agent *testfed.Signer) *pci.Envelope {
+	return agent.Sign("market.issue", map[string]any{"region": "a", "resource": "gpu", "quantity": 1, "price_micro": 5_000_000}, "")
+}
+
+// certify seals the ledger and records the certificate.
+func certify(r *testregion.Region) *fsm.Seal {
+	seal := r.Seal()
+	r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal)))
+	return seal
+}
+
+// getJSON decodes the answer to a request, which must succeed.
+func getJSON[T any](t *testing.T, s *server, target string) (answer T) {
+	t.Helper()
+	if w := call(s, "GET", target, ""); w.Code != http.StatusOK || json.Unmarshal(w.Body.Bytes(), &answer) != nil {
+		t.Fatalf("GET %s: %d %s, want 200 and a %T", target, w.Code, w.Body, answer)
 	}
-	return page, nil
-}
-
-func (v *fakeView) History(id string, from int64, limit int) ([]client.Node, error) {
-	if _, err := v.Session(id); err != nil {
-		return nil, err
-	}
-	from = min(from, int64(len(v.f.nodes)))
-	return v.f.nodes[from:min(int(from)+limit, len(v.f.nodes))], nil
-}
-
-func (v *fakeView) Agent(id string) (*client.AgentRecord, error) {
-	if id != "alice" {
-		return nil, api.ErrNotFound
-	}
-	return &client.AgentRecord{Agent: client.Agent{AgentID: id}, Conduct: outcome.Conduct{Standing: client.Standing{MeasuredSNR: 1}}}, nil
-}
-
-func (v *fakeView) Approvals(id string) ([]client.Approval, error) {
-	if id != "alice" {
-		return nil, nil
-	}
-	return []client.Approval{{Call: knownDigest, AgentID: id, Approver: "boss", Effects: []effect.Effect{}, Once: true}}, nil
-}
-func (v *fakeView) Agents(string, int) ([]client.Agent, error) { return nil, nil }
-
-// Market returns no market if there are no sessions.
-func (v *fakeView) Market() (*client.Market, error) {
-	if len(v.f.sessions) == 0 {
-		return nil, api.ErrNotFound
-	}
-	return &client.Market{Region: "a", Gini: 1, Resources: []client.MarketResource{}}, nil
-}
-
-func (v *fakeView) Holder(owner string) (*client.Holder, error) {
-	if owner != "acme" {
-		return nil, api.ErrNotFound
-	}
-	return &client.Holder{Owner: owner, Licences: []int64{}}, nil
-}
-
-func (v *fakeView) Holders(after string, limit int) ([]client.Holder, error) {
-	var list []client.Holder
-	for _, s := range v.f.sessions {
-		if s.ID > after && len(list) < limit {
-			list = append(list, client.Holder{Owner: s.ID, Licences: []int64{}})
-		}
-	}
-	return list, nil
-}
-
-func (v *fakeView) Licence(number int64) (*client.Licence, error) {
-	if number >= int64(len(v.f.nodes)) {
-		return nil, api.ErrNotFound
-	}
-	return &client.Licence{Number: number}, nil
-}
-
-func (v *fakeView) Licences(from int64, limit int) ([]client.Licence, error) {
-	var list []client.Licence
-	for n := from; n < int64(len(v.f.nodes)) && len(list) < limit; n++ {
-		list = append(list, client.Licence{Number: n})
-	}
-	return list, nil
-}
-
-func (v *fakeView) Epochs(before int64, limit int) ([]client.Epoch, error) {
-	var list []client.Epoch
-	for n := min(before-1, int64(len(v.f.nodes))); n >= 1 && len(list) < limit; n-- {
-		list = append(list, client.Epoch{Number: n})
-	}
-	return list, nil
-}
-
-func (v *fakeView) Federation() (*client.Federation, error) {
-	return &client.Federation{Federation: "f", Region: "a", Version: 3, Digest: knownDigest, PolicyHash: knownDigest, Document: json.RawMessage(`{}`)}, nil
-}
-
-func (v *fakeView) Policy() (*client.Policy, error) {
-	return &client.Policy{PolicyHash: knownDigest, Region: "a", Constitution: json.RawMessage(`{"version":1}`)}, nil
-}
-
-func (v *fakeView) Checkpoint() ([]byte, int64, error) {
-	if v.f.note == nil {
-		return nil, 0, api.ErrNotFound
-	}
-	return v.f.note, v.f.covers, nil
-}
-
-func (v *fakeView) Tile(t tlog.Tile) ([]byte, error) {
-	if v.f.ledger.Reader == nil {
-		return nil, api.ErrNotFound
-	}
-	b, err := v.f.ledger.Tile(t)
-	if errors.Is(err, ledger.ErrOutOfRange) {
-		err = errors.Join(api.ErrNotFound, err)
-	}
-	return b, err
-}
-
-func (v *fakeView) Close() error {
-	v.f.mu.Lock()
-	defer v.f.mu.Unlock()
-	v.f.open--
-	return nil
+	return answer
 }
 
 // newServer makes a server over the backend; cfg needs no registry.
-func newServer(t testing.TB, b api.Backend, cfg api.Config) (*server, *prometheus.Registry) {
+func newServer(t testing.TB, f *fake, cfg api.Config) (*server, *prometheus.Registry) {
 	t.Helper()
 	cfg.Registry = prometheus.NewRegistry()
-	s, err := api.New(b, cfg)
+	if f.t = t; f.ledgers == nil {
+		f.ledgers = map[[2]int64]*testregion.Region{}
+	}
+	if _, fuzz := t.(*testing.F); fuzz {
+		f.current() // a fuzz target may not use t
+	}
+	s, err := api.New(f, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

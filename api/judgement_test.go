@@ -13,9 +13,13 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-const question = `{"agent_id":"alice","action":"session.transition","data":{"session":"s","to":"computing"},"ihsan_score":0.99,"snr_score":0.95}`
+// step is payload.data of a step that passes. A rule denies it if the place is home.
+const step = `{"effects":[{"does":"delete","what":"files","where":"project","whole":true}],"input":"x","intent":"advance session","meta":{"description":"takes a session of a test to its next state"},` +
+	`"operation":"advance_session","operation_type":"control","session":"s","to":"computing"}`
 
-// TestJudgement: a valid question reaches the backend unchanged, and an invalid one is refused.
+const question = `{"agent_id":"alice","action":"session.transition","data":` + step + `,"ihsan_score":0.99,"snr_score":0.95}`
+
+// TestJudgement: a valid question is judged by the constitution, and an invalid one is refused.
 func TestJudgement(t *testing.T) {
 	s, _ := newServer(t, &fake{}, api.Config{})
 	for _, c := range []struct {
@@ -24,16 +28,16 @@ func TestJudgement(t *testing.T) {
 		says              string
 	}{
 		{"passes", question, client.MediaJSON, 200, `"passed":true`},
-		{"denied", strings.Replace(question, `"s"`, `"bad"`, 1), "", 200, `"rule":"no-bad"`},
+		{"denied", strings.Replace(question, "project", "home", 1), "", 200, `"decided_by":"rule"`},
 		{"several", question, client.MediaNDJSON, 415, "Send one question"},
 		{"no JSON", "x", client.MediaJSON, 400, "REJECT_SCHEMA"},
 		{"a member twice", strings.Replace(question, `{`, `{"agent_id":"bob",`, 1), client.MediaJSON, 400, "REJECT_SCHEMA"},
 		{"an unknown member", strings.Replace(question, `{`, `{"colour":"red",`, 1), client.MediaJSON, 400, "colour"},
-		{"no data", strings.Replace(question, `{"session":"s","to":"computing"}`, `"x"`, 1), client.MediaJSON, 400, "data is required"},
+		{"no data", strings.Replace(question, step, `"x"`, 1), client.MediaJSON, 400, "data is required"},
 		{"a claim above 1", strings.Replace(question, `0.99`, `1.5`, 1), client.MediaJSON, 400, "from 0 to 1"},
 		{"an odd type", strings.Replace(question, `{`, `{"agent_type":"XXX",`, 1), client.MediaJSON, 400, "PAT or SAT"},
-		{"data at its limit", strings.Replace(question, `"s"`, `"`+strings.Repeat("x", pci.EnvelopeBytesMax-len(`{"session":"","to":"computing"}`))+`"`, 1), client.MediaJSON, 200, `"passed":true`},
-		{"data beyond it", strings.Replace(question, `"s"`, `"`+strings.Repeat("x", pci.EnvelopeBytesMax-len(`{"session":"","to":"computing"}`)+1)+`"`, 1), client.MediaJSON, 400, "in canonical form"},
+		{"data at its limit", strings.Replace(question, `"x"`, `"x`+strings.Repeat("x", pci.EnvelopeBytesMax-len(step))+`"`, 1), client.MediaJSON, 200, `"passed":true`},
+		{"data beyond it", strings.Replace(question, `"x"`, `"x`+strings.Repeat("x", pci.EnvelopeBytesMax-len(step)+1)+`"`, 1), client.MediaJSON, 400, "in canonical form"},
 		{"a body beyond the limit", question + strings.Repeat(" ", client.JudgementBytesMax), client.MediaJSON, 413, "more than"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -60,17 +64,40 @@ func TestClientJudges(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	q := client.Question{AgentID: "alice", Action: "session.transition", Data: json.RawMessage(`{"session":"bad"}`), IhsanScore: 1, SNRScore: 1}
-	if j, err := c.Judge(context.Background(), q); err != nil || j.Passed || j.Ruling.Rule != "no-bad" {
+	q := client.Question{AgentID: "alice", Action: "session.transition", Data: json.RawMessage(strings.Replace(step, "project", "home", 1)), IhsanScore: 1, SNRScore: 1}
+	if j, err := c.Judge(context.Background(), q); err != nil || j.Passed || j.DecidedBy != client.DecidedByRule {
 		t.Errorf("%+v, %v", j, err)
 	}
-	q.Data = json.RawMessage(`{"session":"s"}`)
+	q.Data = json.RawMessage(step)
 	if j, err := c.Judge(context.Background(), q); err != nil || !j.Passed {
 		t.Errorf("%+v, %v", j, err)
 	}
 	q.SNRScore = 2
 	if _, err := c.Judge(context.Background(), q); pci.CodeOf(err) != pci.RejectSchema {
 		t.Errorf("a claim above 1: %v", err)
+	}
+}
+
+// A node that does not know an agent catches up with its region before it says so.
+func TestJudgementOfANewAgent(t *testing.T) {
+	f := &fake{size: 1}
+	s, _ := newServer(t, f, api.Config{})
+	for _, c := range []struct {
+		catchUp func() error
+		says    string
+	}{
+		{func() error { return &api.Unavailable{Reason: "No leader"} }, `"decided_by":"agent"`},
+		{func() error { f.size = 2; return nil }, `"passed":true`},
+	} {
+		f.refuse = func(asked api.Consistency) error {
+			if asked == api.Linearizable {
+				return c.catchUp()
+			}
+			return nil
+		}
+		if w := call(s, "POST", "/v1/judgements", question); w.Code != 200 || !strings.Contains(w.Body.String(), c.says) {
+			t.Errorf("%d %s, want 200 and %s", w.Code, w.Body, c.says)
+		}
 	}
 }
 

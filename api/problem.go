@@ -11,8 +11,12 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 )
+
+// errNotCertified indicates that no certificate covers an entry yet.
+var errNotCertified = errors.New("no certificate covers it yet")
 
 type failure struct {
 	client.Problem
@@ -52,10 +56,10 @@ func failed(err error) *failure {
 		f.retryAfter, f.cause = orSecond(o.RetryAfter), err
 		return f
 	}
-	if errors.Is(err, ErrNotFound) {
+	if errors.Is(err, fsm.ErrNotFound) {
 		return failf(http.StatusNotFound, "The region does not have this. If it is new, do not read it with consistency=stale, which can be behind. A proof that was refused before its scores were checked has no entry.")
 	}
-	if errors.Is(err, ErrNotAttested) {
+	if errors.Is(err, errNotCertified) {
 		f := failf(http.StatusConflict, "This is committed, but no certificate covers it yet, because a quorum of the federation's regions must execute it first. Ask again with ?wait=attested, or see in /v1/status which regions have not voted.")
 		f.cause = err
 		return f

@@ -1,19 +1,21 @@
 package api
 
 import (
+	"cmp"
 	"context"
-	"errors"
+	"encoding/hex"
 	"fmt"
 	"net/http"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 )
 
 // read returns a route that answers with JSON from one view of the state.
-func read[T any](s *Server, path, about string, read func(v View, a args) (T, error), params ...param) route {
+func read[T any](s *Server, path, about string, read func(v view, a args) (T, error), params ...param) route {
 	return get(path, about, *new(T), func(r *http.Request, a args) (*reply, error) {
-		return s.workView(r.Context(), a.consistency(), func(_ context.Context, v View) (*reply, error) { return jsonReply(read(v, a)) })
+		return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) { return jsonReply(read(v, a)) })
 	}, append(params, consistency())...)
 }
 
@@ -25,33 +27,38 @@ func ask[T any](s *Server, path, about string, read func(ctx context.Context) (T
 }
 
 // workView reads one view of the state in a request slot.
-func (s *Server) workView(ctx context.Context, c Consistency, read func(ctx context.Context, v View) (*reply, error)) (*reply, error) {
+func (s *Server) workView(ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error)) (*reply, error) {
 	return s.work(ctx, func(ctx context.Context) (*reply, error) { return s.fromView(ctx, c, read) })
 }
 
-func (s *Server) fromView(ctx context.Context, c Consistency, read func(ctx context.Context, v View) (*reply, error)) (_ *reply, err error) {
-	v, err := s.backend.View(ctx, c)
-	if err != nil {
-		return nil, fmt.Errorf("open a %v view: %w", c, err)
-	}
-	defer func() {
-		if cerr := v.Close(); cerr != nil && err == nil {
-			err = fmt.Errorf("close a view: %w", cerr)
-		}
-	}()
-	rep, err := read(ctx, v)
-	if err != nil {
-		return nil, err
-	}
-	rep.applied = v.Entries()
-	return rep, nil
+// view is the state at one moment.
+type view struct {
+	*fsm.View
+	size int64 // of the ledger, in entries
 }
 
-func (a args) proof() Proof {
-	if digest, ok := a.digest(); ok {
-		return Proof{Digest: digest}
+// withView calls read with a view of the state, and closes the view.
+func (s *Server) withView(ctx context.Context, c Consistency, read func(v view) error) error {
+	state, err := s.backend.View(ctx, c)
+	if err != nil {
+		return fmt.Errorf("open a %v view: %w", c, err)
 	}
-	return Proof{EnvelopeID: a[idParam]}
+	size, err := state.Ledger().Size()
+	if err == nil {
+		err = read(view{state, size})
+	}
+	return cmp.Or(err, state.Close())
+}
+
+// fromView returns the reply from one view of the state.
+func (s *Server) fromView(ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error)) (rep *reply, err error) {
+	err = s.withView(ctx, c, func(v view) (err error) {
+		if rep, err = read(ctx, v); err == nil {
+			rep.applied = v.size
+		}
+		return err
+	})
+	return rep, err
 }
 
 func (a args) digest() (digest [32]byte, ok bool) {
@@ -59,87 +66,63 @@ func (a args) digest() (digest [32]byte, ok bool) {
 	return digest, ok
 }
 
-// byID returns what a method of [View] returns for the id in the path.
-func byID[T any](find func(v View, id string) (T, error)) func(v View, a args) (T, error) {
-	return func(v View, a args) (T, error) { return find(v, a[idParam]) }
-}
-
-func inclusion(v View, a args) (*client.Inclusion, error) { return v.Inclusion(a.proof()) }
-
-func policy(v View, _ args) (*client.Policy, error) { return v.Policy() }
-
-func federation(v View, _ args) (*client.Federation, error) { return v.Federation() }
-
-func licence(v View, a args) (*client.Licence, error) { return v.Licence(a.number(idParam, 0)) }
-
-func market(v View, _ args) (*client.Market, error) {
-	m, err := v.Market()
-	if errors.Is(err, ErrNotFound) {
-		err = failf(http.StatusNotFound, "This region has no market, because its federation document does not define one.")
-	}
-	return m, err
-}
-
-func approvals(v View, a args) (client.Approvals, error) {
-	list, err := v.Approvals(a[idParam])
-	return client.Approvals{Approvals: append([]client.Approval{}, list...)}, err
-}
-
-// pageOf reads one page of a list. It reads one item more, to know whether there is another page. That one begins at next,
+// pageOf converts one page of a list. The list must have one item more than the page if there is another page. That one begins at next,
 // which begin returns for the last item of this page and the first one of the other.
-func pageOf[T, From, Next any](read func(from From, limit int) ([]T, error), from From, limit int, begin func(last, first *T) Next) (items []T, next Next, err error) {
-	list, err := read(from, limit+1)
+func pageOf[T, Shown, Next any](list []T, a args, show func(*T) Shown, begin func(last, first *T) Next) (items []Shown, next Next) {
+	limit := a.limit()
 	if len(list) > limit {
-		next = begin(&list[limit-1], &list[limit])
+		list, next = list[:limit], begin(&list[limit-1], &list[limit])
 	}
-	return append([]T{}, list[:min(limit, len(list))]...), next, err
+	items = make([]Shown, len(list))
+	for i := range list {
+		items[i] = show(&list[i])
+	}
+	return items, next
 }
 
-func sessions(v View, a args) (client.Sessions, error) {
-	list, next, err := pageOf(v.Sessions, a[afterParam], a.limit(), func(last, _ *client.Session) string { return last.ID })
-	return client.Sessions{Sessions: list, Next: next}, err
+// itself shows an item as it is.
+func itself[T any](item *T) T { return *item }
+
+func policy(v view, _ args) (*client.Policy, error) {
+	d, err := v.Document()
+	if err != nil {
+		return nil, err
+	}
+	return &client.Policy{PolicyHash: d.Constitution.PolicyHash(), Federation: d.Name, Region: v.Region(), Document: d.Version,
+		Constitution: d.Constitution.Canonical()}, nil
 }
 
-func history(v View, a args) (client.History, error) {
-	id := a[idParam]
-	read := func(from int64, limit int) ([]client.Node, error) { return v.History(id, from, limit) }
-	list, next, err := pageOf(read, a.number(fromParam, 0), a.limit(), func(_, first *client.Node) *int64 { return &first.Number })
-	return client.History{Session: id, Nodes: list, Next: next}, err
+func federation(v view, _ args) (*client.Federation, error) {
+	d, err := v.Document()
+	if err != nil {
+		return nil, err
+	}
+	return &client.Federation{Federation: d.Name, Region: v.Region(), Version: d.Version, Digest: hexOf(d.Digest()),
+		PolicyHash: d.Constitution.PolicyHash(), Document: d.Canonical()}, nil
 }
 
-func agents(v View, a args) (client.Agents, error) {
-	list, next, err := pageOf(v.Agents, a[afterParam], a.limit(), func(last, _ *client.Agent) string { return last.AgentID })
-	return client.Agents{Agents: list, Next: next}, err
-}
+func hexOf(hash [32]byte) string { return hex.EncodeToString(hash[:]) }
 
-func holders(v View, a args) (client.Holders, error) {
-	list, next, err := pageOf(v.Holders, a[afterParam], a.limit(), func(last, _ *client.Holder) string { return last.Owner })
-	return client.Holders{Holders: list, Next: next}, err
-}
-
-func licences(v View, a args) (client.Licences, error) {
-	list, next, err := pageOf(v.Licences, a.number(fromParam, 0), a.limit(), func(_, first *client.Licence) *int64 { return &first.Number })
-	return client.Licences{Licences: list, Next: next}, err
-}
-
-func epochs(v View, a args) (client.Epochs, error) {
-	list, next, err := pageOf(v.Epochs, a.number(beforeParam, numberMax), a.limit(), func(last, _ *client.Epoch) *int64 { return &last.Number })
-	return client.Epochs{Epochs: list, Next: next}, err
-}
-
-func certificates(v View, a args) (client.Certificates, error) {
-	list, next, err := pageOf(v.Certificates, a.number(afterParam, 0), a.limit(), func(last, _ *client.Certificate) *int64 { return &last.Size })
-	return client.Certificates{Certificates: list, Next: next}, err
+func certificates(v view, a args) (page client.Certificates, err error) {
+	first, err := v.SealFrom(a.number(afterParam, 0) + 1)
+	if err != nil {
+		return page, err
+	}
+	list, err := v.CertificatesFrom(first, a.limit()+1)
+	page.Certificates, page.Next = pageOf(list, a,
+		func(c *fsm.SealCertificate) client.Certificate {
+			return client.Certificate{Size: c.Seal.Size, Note: string(c.Note)}
+		},
+		func(last, _ *fsm.SealCertificate) *int64 { return &last.Seal.Size })
+	return page, err
 }
 
 // patterns lists the elevated patterns that the node stores, those with the greatest impact first.
 func (s *Server) patterns(r *http.Request, a args) (*reply, error) {
 	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
-		from, limit := a.number(fromParam, 0), a.limit()
-		read := func(from int64, limit int) ([]client.Pattern, error) {
-			return s.backend.Patterns(ctx, client.PatternFilter{Region: a["region"], Agent: a["agent"], Name: a["name"]}, int(from), limit)
-		}
-		list, next, err := pageOf(read, from, limit, func(_, _ *client.Pattern) *int64 { return new(from + int64(limit)) })
+		from := a.number(fromParam, 0)
+		all, err := s.backend.Patterns(ctx, client.PatternFilter{Region: a["region"], Agent: a["agent"], Name: a["name"]}, int(from), a.limit()+1)
+		list, next := pageOf(all, a, itself, func(_, _ *client.Pattern) *int64 { return new(from + int64(a.limit())) })
 		return jsonReply(client.Patterns{Patterns: list, Next: next}, err)
 	})
 }

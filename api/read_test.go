@@ -1,16 +1,19 @@
 package api_test
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/internal/testregion"
 )
 
 func serve(s *server, r *http.Request) *httptest.ResponseRecorder {
@@ -21,7 +24,7 @@ func serve(s *server, r *http.Request) *httptest.ResponseRecorder {
 }
 
 func TestReads(t *testing.T) {
-	f := &fake{sessions: []client.Session{sessionOf("s.1"), sessionOf("..")}, nodes: []client.Node{nodeOf(0)}}
+	f := &fake{}
 	s, _ := newServer(t, f, api.Config{})
 	cases := []struct {
 		target string
@@ -80,7 +83,7 @@ func TestReads(t *testing.T) {
 		{"/v1/market?resource=gpu", 400},
 		{"/v1/market/holders?after=s&limit=2", 200},
 		{"/v1/market/holders?from=1", 400},
-		{"/v1/market/holders/acme", 200},
+		{"/v1/market/holders/owner-of-alice", 200},
 		{"/v1/market/holders/nobody", 404},
 		{"/v1/market/licences?from=0&limit=5", 200},
 		{"/v1/market/licences?from=-1", 400},
@@ -146,12 +149,12 @@ func TestReads(t *testing.T) {
 func TestConsistency(t *testing.T) {
 	var asked []api.Consistency
 	f := &fake{}
-	f.view = func(_ context.Context, c api.Consistency) (api.View, error) {
+	f.refuse = func(c api.Consistency) error {
 		asked = append(asked, c)
 		if c == api.Linearizable {
-			return nil, &api.Unavailable{Reason: "No leader"}
+			return &api.Unavailable{Reason: "No leader"}
 		}
-		return &fakeView{f: f, size: 42}, nil
+		return nil
 	}
 	s, _ := newServer(t, f, api.Config{})
 	recorded(t, call(s, "GET", "/v1/policy", ""), 503)
@@ -164,13 +167,28 @@ func TestConsistency(t *testing.T) {
 	}
 }
 
-func TestPages(t *testing.T) {
-	f := &fake{}
-	for i := range 25 {
-		f.sessions = append(f.sessions, sessionOf(fmt.Sprintf("s%02d", i)))
-		f.nodes = append(f.nodes, nodeOf(int64(i)))
+// crowded returns a backend with 25 sessions, holders, licences and epochs, and 25 steps in session s01.
+func crowded(t *testing.T) *fake {
+	r := testregion.New(t, fed, "a")
+	operator := fed.Operator("a", r.Now)
+	for range 25 {
+		r.Now += market.EpochMillis
+		operator.NowMillis = r.Now
+		r.Accept(grant(operator, fed.Agent("agent0", r.Now)))
 	}
-	s, _ := newServer(t, f, api.Config{})
+	for i := range 25 {
+		a, id := fed.Agent(fmt.Sprint("agent", i), r.Now), fmt.Sprintf("s%02d", i)
+		r.Submit(operator.Register("a", a), grant(operator, a), issue(a))
+		last := r.Accept(a.Sign("session.open", opening(id), ""))
+		for step := 1; i == 1 && step < 25; step++ {
+			last = r.Accept(a.Sign("session.branch", map[string]any{"session": id, "name": "b"}, last.Head))
+		}
+	}
+	return &fake{region: r}
+}
+
+func TestPages(t *testing.T) {
+	s, _ := newServer(t, crowded(t), api.Config{})
 	for _, limit := range []int{1, 7, 24, 25, 26} {
 		var seen []string
 		for next := ""; ; {
@@ -209,15 +227,11 @@ func TestPages(t *testing.T) {
 }
 
 func TestMarketPages(t *testing.T) {
-	f := &fake{}
-	s, _ := newServer(t, f, api.Config{})
+	s, _ := newServer(t, &fake{region: testregion.New(t, testfed.New(1, 1), "a")}, api.Config{})
 	if p := recorded(t, call(s, "GET", "/v1/market", ""), 404); !strings.Contains(p.Detail, "has no market") {
 		t.Errorf("no market: %s", p.Detail)
 	}
-	for i := range 25 {
-		f.sessions = append(f.sessions, sessionOf(fmt.Sprintf("s%02d", i)))
-		f.nodes = append(f.nodes, nodeOf(int64(i)))
-	}
+	s, _ = newServer(t, crowded(t), api.Config{})
 	get := func(target string, into any) {
 		t.Helper()
 		if w := call(s, "GET", target, ""); json.Unmarshal(w.Body.Bytes(), into) != nil {
@@ -307,4 +321,24 @@ func TestReadiness(t *testing.T) {
 		t.Fatal(err)
 	}
 	recorded(t, call(s, "GET", "/readyz", ""), 503)
+}
+
+// Once, a session in a list had no failed steps, but the same session by itself had some.
+func TestSessionsInAListAreWhatTheirPagesSay(t *testing.T) {
+	r := testregion.New(t, testfed.New(1, 1), "a")
+	a, at := r.Session("alice", "s1")
+	for _, to := range []string{"computing", "failed", "recovered"} {
+		at = r.Accept(a.Sign("session.transition", testfed.Transition("s1", to), at.Head))
+	}
+	r.Session("bob", "s2")
+	s, _ := newServer(t, &fake{region: r}, api.Config{})
+	list := getJSON[client.Sessions](t, s, "/v1/sessions").Sessions
+	if len(list) != 2 || list[0].Failed != 1 || list[0].NTU == nil || list[0].Tips[0].Budget == nil {
+		t.Fatalf("sessions %+v, want two, and the first with a failed step, NTU and a budget", list)
+	}
+	for i := range list {
+		if page := getJSON[client.Session](t, s, "/v1/sessions/"+list[i].ID); !reflect.DeepEqual(page, list[i]) {
+			t.Errorf("the list says %+v\nand its own page %+v", list[i], page)
+		}
+	}
 }

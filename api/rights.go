@@ -19,36 +19,6 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-type right struct {
-	role  access.Role
-	about string
-	paths []string // patterns of [http.ServeMux]
-}
-
-// rights lists the permissions of each role. A role also has those of the roles before it. docs/access.md shows the list.
-//
-// Without [Config.Access], everybody has all permissions except reading entries. So have registered agents that
-// connect over libp2p with their key.
-func rights() []right {
-	return []right{
-		{access.Anybody, "Check that a node runs", []string{"/healthz", "/readyz"}},
-		{access.Anybody, "Read how to use the API, and the constitution", []string{"/openapi.json", "/docs", "/v1/policy"}},
-		{access.Anybody, "Send proofs, which agents have signed", []string{"/v1/proofs"}},
-		{access.Anybody, "Sign in", append(access.Paths(), "/static/", "/")},
-		{access.Agent, "Read the receipt of a proof, and check it", []string{"/v1/proofs/{id}", "/v1/proofs/{id}/inclusion", "/v1/proofs/{id}/bundle", "/v1/sessions/{id}/bundle"}},
-		{access.Agent, "Ask whether a proof would pass", []string{"/v1/judgements"}},
-		{access.Agent, "Read the state of sessions, agents, patterns and the market", []string{"/v1/sessions", "/v1/sessions/{id}", "/v1/sessions/{id}/history", "/v1/agents", "/v1/agents/{id}",
-			"/v1/agents/{id}/approvals", "/v1/patterns", "/v1/patterns/{id}", "/v1/market", "/v1/market/holders", "/v1/market/holders/{id}", "/v1/market/licences", "/v1/market/licences/{id}", "/v1/market/epochs"}},
-		{access.Agent, "Read certificates, documents and hashes", []string{"/v1/certificates", "/v1/federation", "/v1/federation/status", "/v1/documents/{id}", "/checkpoint", "/tile/{path...}"}},
-		{access.Agent, "See the state of nodes and regions: status, events, metrics", []string{"/v1/status", "/v1/peers", "/v1/reachability", "/v1/events", "/metrics", "/health"}},
-		{access.Agent, "See the pages, with calls only if they can read them", []string{"/{$}", "/activity", "/activity/", "/approvals", "/approvals/", "/governance"}},
-		{access.Reader, "Read what agents sent: entries, texts and calls", []string{"/tile/entries/{path...}", "/v1/proofs/{id}/texts", "/v1/texts", "/v1/activity", "/v1/activity/{id}",
-			"/v1/activity/agents", "/v1/activity/counts", "/v1/activity/scores"}},
-		{access.Approver, "Send approvals of calls, signed by an approver", nil},
-		{access.Operator, "Send what an operator signed: agents, voters, erasures, documents", []string{"/v1/federation/adoptions"}},
-	}
-}
-
 // roleFor returns the role that a path needs, or 0 if [rights] does not list the path.
 func roleFor(path string) access.Role {
 	for _, r := range rights() {

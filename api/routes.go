@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/bizra/bizra/api/access"
 	"github.com/bizra/bizra/client"
 )
 
@@ -122,13 +123,13 @@ func (s *Server) sessionRoutes() []route {
 	filter := func(name, about string) param { return param{in: inQuery, name: name, about: about} }
 	return []route{
 		read(s, "/v1/sessions", "List the sessions, sorted by id", sessions, after(), pageLimit()),
-		read(s, "/v1/sessions/{id}", "Get the current state of a session", byID(View.Session), session).or(http.StatusNotFound),
+		read(s, "/v1/sessions/{id}", "Get the current state of a session", oneSession, session).or(http.StatusNotFound),
 		read(s, "/v1/sessions/{id}/history", "List the steps of a session, oldest first", history,
 			session, number(fromParam, "Number of the first step", numberMax), pageLimit()).or(http.StatusNotFound),
 		get("/v1/sessions/{id}/bundle", "Get a bundle of a session's current state, to check it offline", form("bundle"), s.sessionBundle, waiting(session)...).
 			or(http.StatusNotFound, http.StatusConflict),
 		read(s, "/v1/agents", "List the registered agents, sorted by id", agents, after(), pageLimit()),
-		read(s, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", byID(View.Agent), agent).or(http.StatusNotFound),
+		read(s, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", oneAgent, agent).or(http.StatusNotFound),
 		read(s, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first", approvals, agent),
 		get("/v1/patterns", "List the patterns that this node keeps, greatest impact first", client.Patterns{}, s.patterns,
 			filter("region", "Only patterns of this region"), filter("agent", "Only patterns of this agent"), filter("name", "Only patterns of this name"),
@@ -162,12 +163,12 @@ func (s *Server) activityRoutes() []route {
 
 func (s *Server) marketRoutes() []route {
 	return []route{
-		read(s, "/v1/market", "Get credits, Gini coefficient, resources and prices", market).or(http.StatusNotFound),
+		read(s, "/v1/market", "Get credits, Gini coefficient, resources and prices", marketNow).or(http.StatusNotFound),
 		read(s, "/v1/market/holders", "List the owners in the market, sorted by name", holders, after(), pageLimit()),
-		read(s, "/v1/market/holders/{id}", "Get the credits and licences of an owner", byID(View.Holder), id("The owner")).or(http.StatusNotFound),
+		read(s, "/v1/market/holders/{id}", "Get the credits and licences of an owner", oneHolder, id("The owner")).or(http.StatusNotFound),
 		read(s, "/v1/market/licences", "List the licences, in the order in which they were issued", licences,
 			number(fromParam, "Number of the first licence", numberMax), pageLimit()),
-		read(s, "/v1/market/licences/{id}", "Get a licence", licence, like(id("Number of the licence"), licencePattern, "the number of a licence")).or(http.StatusNotFound),
+		read(s, "/v1/market/licences/{id}", "Get a licence", oneLicence, like(id("Number of the licence"), licencePattern, "the number of a licence")).or(http.StatusNotFound),
 		read(s, "/v1/market/epochs", "List the settlements, newest first", epochs,
 			number(beforeParam, "Only settlements before this number", numberMax), pageLimit()),
 	}
@@ -218,5 +219,35 @@ func (s *Server) nodeRoutes() []route {
 			serve: serveWith(metrics)},
 		get("/openapi.json", "Get this description", map[string]any{}, s.openapi),
 		get("/docs", "Read this description as a page", "", s.docs).as(mediaHTML),
+	}
+}
+
+type right struct {
+	role  access.Role
+	about string
+	paths []string // patterns of [http.ServeMux]
+}
+
+// rights lists the permissions of each role. A role also has those of the roles before it. docs/access.md shows the list.
+//
+// Without [Config.Access], everybody has all permissions except reading entries. So have registered agents that
+// connect over libp2p with their key.
+func rights() []right {
+	return []right{
+		{access.Anybody, "Check that a node runs", []string{"/healthz", "/readyz"}},
+		{access.Anybody, "Read how to use the API, and the constitution", []string{"/openapi.json", "/docs", "/v1/policy"}},
+		{access.Anybody, "Send proofs, which agents have signed", []string{"/v1/proofs"}},
+		{access.Anybody, "Sign in", append(access.Paths(), "/static/", "/")},
+		{access.Agent, "Read the receipt of a proof, and check it", []string{"/v1/proofs/{id}", "/v1/proofs/{id}/inclusion", "/v1/proofs/{id}/bundle", "/v1/sessions/{id}/bundle"}},
+		{access.Agent, "Ask whether a proof would pass", []string{"/v1/judgements"}},
+		{access.Agent, "Read the state of sessions, agents, patterns and the market", []string{"/v1/sessions", "/v1/sessions/{id}", "/v1/sessions/{id}/history", "/v1/agents", "/v1/agents/{id}",
+			"/v1/agents/{id}/approvals", "/v1/patterns", "/v1/patterns/{id}", "/v1/market", "/v1/market/holders", "/v1/market/holders/{id}", "/v1/market/licences", "/v1/market/licences/{id}", "/v1/market/epochs"}},
+		{access.Agent, "Read certificates, documents and hashes", []string{"/v1/certificates", "/v1/federation", "/v1/federation/status", "/v1/documents/{id}", "/checkpoint", "/tile/{path...}"}},
+		{access.Agent, "See the state of nodes and regions: status, events, metrics", []string{"/v1/status", "/v1/peers", "/v1/reachability", "/v1/events", "/metrics", "/health"}},
+		{access.Agent, "See the pages, with calls only if they can read them", []string{"/{$}", "/activity", "/activity/", "/approvals", "/approvals/", "/governance"}},
+		{access.Reader, "Read what agents sent: entries, texts and calls", []string{"/tile/entries/{path...}", "/v1/proofs/{id}/texts", "/v1/texts", "/v1/activity", "/v1/activity/{id}",
+			"/v1/activity/agents", "/v1/activity/counts", "/v1/activity/scores"}},
+		{access.Approver, "Send approvals of calls, signed by an approver", nil},
+		{access.Operator, "Send what an operator signed: agents, voters, erasures, documents", []string{"/v1/federation/adoptions"}},
 	}
 }

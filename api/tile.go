@@ -10,7 +10,9 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/client"
-	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/consensus/certificate"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
 )
 
 // Reading of tiles and checkpoints (c2sp.org/tlog-tiles). It uses the state that this node has applied, because
@@ -29,23 +31,27 @@ const (
 func cached(control string) map[string]string { return map[string]string{"Cache-Control": control} }
 
 func (s *Server) checkpoint(r *http.Request, _ args) (*reply, error) {
-	return s.workView(r.Context(), Stale, func(_ context.Context, v View) (*reply, error) {
-		note, _, err := v.Checkpoint()
-		if errors.Is(err, ErrNotFound) {
-			return nil, failf(http.StatusNotFound, "The region has no certificate yet. It gets the first one when a quorum of the federation's regions has cosigned a checkpoint; /v1/status shows which regions have not voted.")
-		}
+	return s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
+		seal, note, err := v.NewestCertificate()
 		if err != nil {
 			return nil, fmt.Errorf("read the checkpoint: %w", err)
 		}
+		if seal == nil {
+			return nil, failf(http.StatusNotFound, "The region has no certificate yet. It gets the first one when a quorum of the federation's regions has cosigned a checkpoint; /v1/status shows which regions have not voted.")
+		}
+		note = certificate.WithWitnesses(note, s.backend.Witnessed(seal.Body())...)
 		return &reply{status: http.StatusOK, media: mediaNote, body: note, header: cached(cacheRevalidate)}, nil
 	})
 }
 
 func (s *Server) document(r *http.Request, a args) (*reply, error) {
-	return s.workView(r.Context(), Stale, func(_ context.Context, v View) (*reply, error) {
+	return s.workView(r.Context(), Stale, func(context.Context, view) (*reply, error) {
 		digest, _ := a.digest()
-		text, err := v.DocumentText(digest)
-		return &reply{status: http.StatusOK, media: client.MediaJSON, body: text, header: cached(cacheForEver)}, err
+		text := s.backend.Document(digest)
+		if text == nil {
+			return nil, fsm.ErrNotFound
+		}
+		return &reply{status: http.StatusOK, media: client.MediaJSON, body: text, header: cached(cacheForEver)}, nil
 	})
 }
 
@@ -54,7 +60,7 @@ func (s *Server) hashTile(r *http.Request, a args) (*reply, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.workView(r.Context(), Stale, func(_ context.Context, v View) (*reply, error) { return tileReply(v, t, cacheForEver) })
+	return s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) { return tileReply(v, t, cacheForEver) })
 }
 
 func (s *Server) entryTile(r *http.Request, a args) (*reply, error) {
@@ -78,16 +84,16 @@ func parseTile(path string) (tlog.Tile, error) {
 	return t, nil
 }
 
-func tileReply(v View, t tlog.Tile, cache string) (*reply, error) {
-	data, err := v.Tile(t)
-	if errors.Is(err, ErrNotFound) {
-		return nil, failf(http.StatusNotFound, "The ledger on this node has %d entries, which are too few for this tile.", v.Entries())
+func tileReply(v view, t tlog.Tile, cache string) (*reply, error) {
+	data, err := v.Ledger().Tile(t)
+	if errors.Is(err, ledger.ErrOutOfRange) {
+		return nil, failf(http.StatusNotFound, "The ledger on this node has %d entries, which are too few for this tile.", v.size)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read a tile: %w", err)
 	}
-	_, certified, err := v.Checkpoint()
-	if err != nil && !errors.Is(err, ErrNotFound) {
+	certified, err := v.CertifiedSize()
+	if err != nil {
 		return nil, fmt.Errorf("read the checkpoint: %w", err)
 	}
 	rep := &reply{status: http.StatusOK, media: mediaTile, body: data}
@@ -103,8 +109,8 @@ func entriesUnder(t tlog.Tile) int64 {
 }
 
 // readEntries reads many entries or texts from a view. Only some requests may do that at the same time.
-func (s *Server) readEntries(r *http.Request, c Consistency, read func(v View) (*reply, error)) (*reply, error) {
-	return s.workView(r.Context(), c, func(ctx context.Context, v View) (*reply, error) {
+func (s *Server) readEntries(r *http.Request, c Consistency, read func(v view) (*reply, error)) (*reply, error) {
+	return s.workView(r.Context(), c, func(ctx context.Context, v view) (*reply, error) {
 		select {
 		case s.bundling <- struct{}{}:
 			defer func() { <-s.bundling }()
@@ -115,21 +121,9 @@ func (s *Server) readEntries(r *http.Request, c Consistency, read func(v View) (
 	})
 }
 
-func (s *Server) texts(r *http.Request, a args) (*reply, error) {
-	return s.readEntries(r, a.consistency(), func(v View) (*reply, error) {
-		texts, err := v.Texts(a.proof())
-		body := append(detached.AppendTexts([]byte(`{"texts":`), texts), "}\n"...)
-		return &reply{status: http.StatusOK, media: client.MediaJSON, body: body}, err
-	})
-}
-
-func (s *Server) entryTexts(r *http.Request, a args) (*reply, error) {
-	return s.readEntries(r, a.consistency(), func(v View) (*reply, error) { return jsonReply(v.EntryTexts(a.number(fromParam, 0))) })
-}
-
 // entryBundle returns a bundle of entries. The memory for bundles that are being sent is limited.
 func (s *Server) entryBundle(r *http.Request, t tlog.Tile, cache string) (*reply, error) {
-	return s.readEntries(r, Stale, func(v View) (*reply, error) {
+	return s.readEntries(r, Stale, func(v view) (*reply, error) {
 		rep, err := tileReply(v, t, cache)
 		if err != nil {
 			return nil, err

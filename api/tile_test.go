@@ -54,10 +54,8 @@ func certifiedLedger(t testing.TB) (*fake, *testregion.Region) {
 			step()
 		}
 	}
-	seal := r.Seal()
-	f := &fake{ledger: r.View().Ledger(), note: r.Certify(seal), covers: seal.Size}
+	f := &fake{region: r, covers: certify(r).Size}
 	step()
-	f.ledger = r.View().Ledger()
 	return f, r
 }
 
@@ -68,10 +66,10 @@ func TestCheckpoint(t *testing.T) {
 	if w.Code != 200 || w.Header().Get("Content-Type") != "text/plain; charset=utf-8" || w.Header().Get("Cache-Control") != "no-cache" {
 		t.Fatalf("%d %v", w.Code, w.Header())
 	}
-	if c, _, err := certificate.Verify(w.Body.Bytes(), r.Document()); err != nil || c.Size != f.covers {
+	if _, c, _, err := certificate.WithoutWitnesses(w.Body.Bytes(), r.Document()); err != nil || c.Size != f.covers || !strings.Contains(w.Body.String(), "witness") {
 		t.Errorf("checkpoint %+v: %v", c, err)
 	}
-	f.note = nil
+	f.region, f.covers = nil, 0
 	p := recorded(t, call(s, "GET", "/checkpoint", ""), 404)
 	if !strings.Contains(p.Detail, "no certificate yet") {
 		t.Errorf("problem %+v", p)
@@ -81,8 +79,8 @@ func TestCheckpoint(t *testing.T) {
 }
 
 func TestTiles(t *testing.T) {
-	f, _ := certifiedLedger(t)
-	size, err := f.ledger.Size()
+	f, r := certifiedLedger(t)
+	size, err := r.View().Ledger().Size()
 	if err != nil || size < 2*256+64 || f.covers != size-1 {
 		t.Fatalf("%d entries of which %d are certified: %v", size, f.covers, err)
 	}
@@ -226,7 +224,7 @@ func TestTorchwoodReadsServer(t *testing.T) {
 	}
 	read := int64(0)
 	for i, entry := range c.AllEntries(t.Context(), checkpoint.Tree, 0) {
-		want, err := f.ledger.Entry(i)
+		want, err := r.View().Ledger().Entry(i)
 		if err != nil || i != read || !bytes.Equal(entry, want) {
 			t.Fatalf("entry %d: %q: %v", i, entry, err)
 		}

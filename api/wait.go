@@ -1,9 +1,7 @@
 package api
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"time"
@@ -11,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/fsm"
 )
 
 const (
@@ -37,7 +36,7 @@ func (a args) waitFor() (*waitFor, error) {
 }
 
 // reached reports whether the first size entries have the wanted finality.
-func (w *waitFor) reached(v View, size int64) (bool, error) {
+func (w *waitFor) reached(v view, size int64) (bool, error) {
 	if w.finality != client.FinalityAttested {
 		return true, nil
 	}
@@ -46,7 +45,7 @@ func (w *waitFor) reached(v View, size int64) (bool, error) {
 }
 
 // readFunc reads one view, and reports whether the wanted finality is reached. Before that, it may return that something does not exist.
-type readFunc func(v View, w *waitFor) (x any, reached bool, err error)
+type readFunc func(v view, w *waitFor) (x any, reached bool, err error)
 
 // readWaiting reads the state, and waits if the request asks for it. After the timeout, it returns the current state.
 func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, error) {
@@ -70,12 +69,12 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 		var reached bool
 		// Look once more after the timeout. The request's own context is still valid.
 		last := w.finality == "" || ctx.Err() != nil || s.draining.Load()
-		rep, err := from(r.Context(), consistency, func(_ context.Context, v View) (*reply, error) {
+		rep, err := from(r.Context(), consistency, func(_ context.Context, v view) (*reply, error) {
 			x, done, err := read(v, w)
 			reached = done
 			return jsonReply(x, err)
 		})
-		notYet := errors.Is(err, ErrNotFound) || errors.Is(err, ErrNotAttested)
+		notYet := errors.Is(err, fsm.ErrNotFound) || errors.Is(err, errNotCertified)
 		if err == nil && reached || err != nil && !notYet || last {
 			return rep, err
 		}
@@ -85,49 +84,8 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 	}
 }
 
-func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
-	return s.readWaiting(r, a, func(v View, w *waitFor) (any, bool, error) {
-		rec, err := v.Receipt(a.proof())
-		if err != nil {
-			return nil, false, err
-		}
-		done, err := w.reached(v, *rec.Index+1)
-		if done && w.finality == client.FinalityAttested && rec.Finality != w.finality {
-			return nil, false, failf(http.StatusConflict, "The proof is committed, but it cannot be attested: the federation has no other region that could check it. "+
-				"Do not wait for that. `bizra bundle --wait` gets the region's own signature.")
-		}
-		return rec, done, err
-	})
-}
-
-func (s *Server) bundle(r *http.Request, a args) (*reply, error) {
-	return s.readWaiting(r, a, func(v View, _ *waitFor) (any, bool, error) {
-		text, err := v.Bundle(a.proof())
-		return json.RawMessage(text), true, err
-	})
-}
-
-// sessionBundle returns the certified state of a session. A request that waits gets the state of this moment or a later one.
-func (s *Server) sessionBundle(r *http.Request, a args) (*reply, error) {
-	id := a[idParam]
-	asked := int64(-1)
-	return s.readWaiting(r, a, func(v View, w *waitFor) (any, bool, error) {
-		if _, err := v.Session(id); err != nil {
-			return nil, false, err
-		}
-		if asked < 0 {
-			asked = v.Entries()
-		}
-		if done, err := w.reached(v, asked); err != nil || !done {
-			return nil, false, cmp.Or(err, ErrNotAttested)
-		}
-		text, err := v.SessionBundle(id)
-		return json.RawMessage(text), true, err
-	})
-}
-
 // lookAgain is workView for waiting requests. A change wakes all of them, so only some look at the same time.
-func (s *Server) lookAgain(ctx context.Context, c Consistency, read func(ctx context.Context, v View) (*reply, error)) (*reply, error) {
+func (s *Server) lookAgain(ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error)) (*reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	select {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/consensus/certificate"
 )
 
 // finalityOf reads the finality of a receipt.
@@ -88,9 +89,9 @@ func TestWaitForFinality(t *testing.T) {
 
 // TestWaitUntilCommitted: a request can wait for a proof that does not exist yet.
 func TestWaitUntilCommitted(t *testing.T) {
-	f := &fake{unborn: true}
+	f := &fake{size: 7}
 	inBubble(t, f, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
-		time.AfterFunc(4*time.Second, func() { f.move(func() { f.unborn = false }) })
+		time.AfterFunc(4*time.Second, func() { f.move(func() { f.size = 8 }) })
 		res, body, took := ask(t, l, "/v1/proofs/"+knownDigest+"?wait=committed")
 		if res.StatusCode != 200 || finalityOf(t, body) != "committed" || took < 4*time.Second || took > 5*time.Second {
 			t.Errorf("%d %s after %v", res.StatusCode, body, took)
@@ -98,28 +99,58 @@ func TestWaitUntilCommitted(t *testing.T) {
 	})
 }
 
+// bundleOf verifies the bundle in a response and says what it proves. Without a bundle, it returns the status.
+func bundleOf(t *testing.T, res *http.Response, body []byte) string {
+	t.Helper()
+	if res.StatusCode != http.StatusOK {
+		return fmt.Sprint(res.StatusCode)
+	}
+	v := certificate.VerifyBundle(body, fed.Document)
+	if err := v.Err(); err != nil {
+		t.Fatalf("the bundle is not valid: %v", err)
+	}
+	proves := fmt.Sprintf("entry %d of %d", v.Entry.Index, v.Checkpoint.Size)
+	if v.Session != nil {
+		proves += ", session " + v.Session.ID
+	}
+	return proves
+}
+
 // TestSessionBundle: a request that waits gets the session as it was at the request, or later.
 func TestSessionBundle(t *testing.T) {
-	f := &fake{sessions: []client.Session{sessionOf("s")}, covers: 30}
+	f := &fake{covers: 30}
 	inBubble(t, f, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		for target, want := range map[string]string{
-			"/v1/sessions/s/bundle":                           `200 {"session":"s","bundle":30}`,
+			"/v1/sessions/s/bundle":                           "entry 2 of 30, session s",
 			"/v1/sessions/t/bundle":                           "404",
 			"/v1/sessions/t/bundle?wait=attested&timeout=1s":  "404",
 			"/v1/sessions/s/bundle?wait=attested&timeout=3s":  "409",
-			"/v1/sessions/s/bundle?wait=committed":            `200 {"session":"s","bundle":30}`,
+			"/v1/sessions/s/bundle?wait=committed":            "entry 2 of 30, session s",
 			"/v1/sessions/s/bundle?wait=attested&timeout=31s": "400",
 		} {
 			res, body, _ := ask(t, l, target)
-			if got := fmt.Sprint(res.StatusCode, " ", string(body)); !strings.HasPrefix(got, want) {
+			if got := bundleOf(t, res, body); got != want {
 				t.Errorf("%s: %s, want %s", target, got, want)
 			}
 		}
 		time.AfterFunc(2*time.Second, func() { f.move(func() { f.size, f.covers = 44, 41 }) }) // not all that was there
 		time.AfterFunc(6*time.Second, func() { f.move(func() { f.covers = 43 }) })
 		res, body, took := ask(t, l, "/v1/sessions/s/bundle?wait=attested")
-		if res.StatusCode != 200 || string(body) != "{\"session\":\"s\",\"bundle\":43}\n" || took < 6*time.Second || took > 7*time.Second {
+		if bundleOf(t, res, body) != "entry 2 of 43, session s" || took < 6*time.Second || took > 7*time.Second {
 			t.Errorf("%d %s after %v", res.StatusCode, body, took)
+		}
+		for target, want := range map[string]string{
+			"/v1/proofs/" + knownUUID + "/bundle": "entry 7 of 43",
+			"/v1/sessions/t42/bundle":             "entry 42 of 43, session t42",
+			"/v1/sessions/t43/bundle":             "404", // it was opened after the certificate
+		} {
+			if res, body, _ := ask(t, l, target); bundleOf(t, res, body) != want {
+				t.Errorf("%s: %s, want %s", target, bundleOf(t, res, body), want)
+			}
+		}
+		f.change(func() { f.started = true })
+		if res, body, _ := ask(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 503 || !strings.Contains(string(body), "ask another voter") {
+			t.Errorf("after a start: %d %s, want 503 with advice", res.StatusCode, body)
 		}
 		f.move(func() { f.covers = 0 })
 		if res, body, _ := ask(t, l, "/v1/sessions/s/bundle"); res.StatusCode != 409 || !strings.Contains(string(body), "wait=attested") {
@@ -270,7 +301,7 @@ func TestCertificatesAndDocuments(t *testing.T) {
 		}
 		after = *page.Next
 	}
-	if fmt.Sprint(sizes) != "[10 20 30 40]" || pages != 1 {
+	if fmt.Sprint(sizes) != "[10 20 30 40 42]" || pages != 1 {
 		t.Errorf("sizes %v in %d pages", sizes, pages+1)
 	}
 	for _, q := range []string{"after=-1", "after=x", "limit=0", fmt.Sprint("limit=", client.CertificatesMax+1), "from=1"} {

@@ -58,6 +58,17 @@ func (v *View) CertifiedSize() (int64, error) {
 	return s.Size, nil
 }
 
+// NewestCertificate returns the newest certificate of the region's ledger and its seal, or a nil seal if there is none.
+func (v *View) NewestCertificate() (*Seal, []byte, error) {
+	next, err := v.Certified()
+	if err != nil || next == 0 {
+		return nil, nil, err
+	}
+	seal, err1 := v.SealAt(next - 1)
+	note, err2 := v.Certificate(next - 1)
+	return seal, note, errors.Join(err1, err2)
+}
+
 // AttestedSize returns the number of entries that other regions have checked. It is 0 in a federation of one region, which signs its
 // certificates alone.
 func (v *View) AttestedSize() (int64, error) {

@@ -165,7 +165,6 @@ func readAll(m *fsm.Machine) {
 		if e, err := v.Entry(i); err == nil && e.Envelope != nil {
 			_, _ = v.Receipt(e.Envelope.Digest())
 		}
-		_, _, _ = v.ReceiptAt(i)
 	}
 	_, _ = m.ProveSealed("s")
 	_, _ = m.ProveCertified("s")

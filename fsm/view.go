@@ -97,6 +97,9 @@ func (v *View) Close() error {
 // OnClose makes Close call a function. With it, a caller can keep the store open until then.
 func (v *View) OnClose(done func()) { v.done = done }
 
+// Region returns the name of the region.
+func (v *View) Region() string { return v.region }
+
 // Ledger returns the ledger for reading.
 func (v *View) Ledger() ledger.View { return ledger.View{Reader: v.snap} }
 
@@ -167,15 +170,6 @@ func (v *View) EntryByEnvelopeID(id string) (*Entry, error) {
 		return nil, fmt.Errorf("envelope %q: %w", id, err)
 	}
 	return e, nil
-}
-
-// ReceiptAt returns the receipt of the proof in the entry at an index. recorded is false if that entry has no proof.
-func (v *View) ReceiptAt(index int64) (r Receipt, recorded bool, err error) {
-	e, err := v.Entry(index)
-	if err != nil || e.Envelope == nil {
-		return Receipt{}, false, err
-	}
-	return v.ReceiptOf(e), true, nil
 }
 
 // ReceiptOf returns the receipt of the proof in an entry. The entry must have one.

@@ -164,7 +164,7 @@ func (n *Node) certificateReceived(l attest.NewCertificate) {
 // node may have it.
 func (n *Node) restoreCertificate() {
 	err := n.Read(func(v *fsm.View) error {
-		seal, note, err := newestCertificate(v)
+		seal, note, err := v.NewestCertificate()
 		if err == nil && seal != nil {
 			n.certificates.add(attest.NewCertificate{Origin: n.home.Identity.Region, Size: seal.Size, Note: note})
 		}

@@ -10,9 +10,9 @@ import (
 
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
-	"github.com/bizra/bizra/client/judge"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -94,21 +94,36 @@ func apiError(err error) error {
 	}
 }
 
-func (b backend) View(ctx context.Context, c api.Consistency) (api.View, error) {
-	open := b.n.state.View
+func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err error) {
 	if c == api.Linearizable {
-		open = func() (*fsm.View, error) { return b.n.currentView(ctx) }
+		v, err = b.n.currentView(ctx)
+	} else {
+		v, err = b.n.state.View()
 	}
-	v, err := open()
+	return v, apiError(err)
+}
+
+func (b backend) Texts(first, last, bytesMax int64) ([]textstore.Record, int64, error) {
+	voter := b.n.region.Load()
+	if voter == nil {
+		return nil, 0, &api.Unavailable{Reason: "only voters store texts, and this node is not one: ask a voter"}
+	}
+	records, next, err := voter.TextsFrom(first, last, bytesMax)
+	return records, next, apiError(err)
+}
+
+func (b backend) ProveSession(id string) (*fsm.SessionProof, error) {
+	o, err := b.n.state.acquire()
 	if err != nil {
 		return nil, apiError(err)
 	}
-	size, err := v.Ledger().Size()
-	if err != nil {
-		return nil, errors.Join(err, v.Close())
-	}
-	return &apiView{View: v, node: b.n, region: b.n.home.Identity.Region, size: size}, nil
+	defer o.views.Done()
+	return o.machine.ProveCertified(id)
 }
+
+func (b backend) Document(digest [32]byte) []byte { return b.n.documentText(digest) }
+
+func (b backend) Witnessed(body []byte) [][]byte { return b.n.witnesses.lines(body) }
 
 func (b backend) Ready(context.Context) error {
 	if reason := b.n.NotReady(); reason != "" {
@@ -210,44 +225,3 @@ func (b backend) Status(ctx context.Context) (*client.Status, error) {
 }
 
 var errNoLeader = errors.New("the region has no leader that this node can reach")
-
-// registeredWithin is how long a question about an unknown agent waits for entries that the region has committed.
-const registeredWithin = time.Second
-
-// Judge implements [api.Backend]. It reads this node's state. If it does not have the agent, it catches up with the
-// region, because the agent may have just been registered.
-func (b backend) Judge(ctx context.Context, q client.Question) (*client.Judgement, error) {
-	judgeNow := func(v *fsm.View) (*client.Judgement, error) {
-		return (&apiView{View: v, region: b.n.home.Identity.Region}).judge(&q)
-	}
-	j, err := fsm.Query(b.n.state, judgeNow)
-	if err != nil || j.DecidedBy != client.DecidedByAgent || j.Agent != nil {
-		return j, apiError(err)
-	}
-	wait, cancel := context.WithTimeout(ctx, registeredWithin)
-	defer cancel()
-	if _, err := b.n.catchUp(wait); err != nil {
-		return j, nil // answer from the node's own state, as for any other question
-	}
-	j, err = fsm.Query(b.n.state, judgeNow)
-	return j, apiError(err)
-}
-
-func (v *apiView) judge(q *client.Question) (*client.Judgement, error) {
-	doc, err := v.Document()
-	if errors.Is(err, fsm.ErrNotFound) {
-		return nil, &api.Unavailable{Reason: noLedgerYet, Err: err}
-	}
-	if err != nil {
-		return nil, err
-	}
-	now := time.Now()
-	s := judge.Standing{Region: v.region, Known: true, Open: doc.Constitution.Limits.OpenRegistration, Now: now}
-	if s.Agent, err = v.Agent(q.AgentID); err != nil && !errors.Is(err, api.ErrNotFound) {
-		return nil, err
-	}
-	if s.Approved, err = v.View.Approved(q.AgentID, q.Data, now.UnixMilli()); err != nil {
-		return nil, err
-	}
-	return judge.New(&doc.Constitution).Judge(*q, s)
-}

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
@@ -222,7 +221,7 @@ func (b backend) Patterns(_ context.Context, f client.PatternFilter, from, limit
 func (b backend) Pattern(_ context.Context, digest [32]byte) (*client.PatternRecord, error) {
 	item, env, ok := b.n.gossip.patterns.Get(digest)
 	if !ok {
-		return nil, api.ErrNotFound
+		return nil, fsm.ErrNotFound
 	}
 	return &client.PatternRecord{Pattern: item, Proof: env.Canonical()}, nil
 }

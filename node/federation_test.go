@@ -1,16 +1,13 @@
 package node
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/consensus/certificate"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
@@ -44,113 +41,10 @@ func TestAlarms(t *testing.T) {
 	}
 }
 
-// shown returns the API's view of a test region.
-func shown(t *testing.T, r *testregion.Region) *apiView {
-	t.Helper()
-	state, err := r.Machine.View()
-	if err != nil {
-		t.Fatal(err)
-	}
-	v := viewOf(t, r, state)
-	t.Cleanup(func() { _ = v.Close() })
-	return v
-}
-
 func certify(t *testing.T, r *testregion.Region, seal *fsm.Seal) {
 	t.Helper()
 	if res := r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal))).Attested; !res.Accepted() {
 		t.Fatalf("%+v", res)
-	}
-}
-
-// wantBundle checks that a bundle is valid and returns the verdict.
-func wantBundle(t *testing.T, r *testregion.Region, text []byte, err error) *certificate.BundleReport {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-	v := certificate.VerifyBundle(text, r.Document())
-	if err := v.Err(); err != nil {
-		t.Fatal(err)
-	}
-	return v
-}
-
-// TestViewOfWhatIsAttested follows a session through seals and certificates.
-func TestViewOfWhatIsAttested(t *testing.T) {
-	r := testregion.New(t, testfed.New(4, 1), "a")
-	agent, active := r.Session("alice", "s1")
-	proof := api.Proof{Digest: active.Digest}
-	first := r.Seal()
-	before := shown(t, r)
-	if rec, err := before.Receipt(proof); err != nil || *rec.Index != active.Index || rec.Finality != client.FinalityCommitted {
-		t.Errorf("%+v, %v", rec, err)
-	}
-	for what, err := range map[string]error{"proof": second(before.Bundle(proof)), "session": second(before.SessionBundle("s1"))} {
-		if !errors.Is(err, api.ErrNotAttested) {
-			t.Errorf("bundle of a %s before the first certificate: %v", what, err)
-		}
-	}
-	if list, err := before.Certificates(0, 10); err != nil || len(list) != 0 {
-		t.Errorf("%v, %v", list, err)
-	}
-	certify(t, r, first)
-	next := r.Accept(agent.Sign("session.transition", testfed.Transition("s1", "computing"), active.Head))
-	v := shown(t, r)
-	for p, want := range map[api.Proof]string{proof: "attested", {EnvelopeID: active.EnvelopeID}: "attested", {Digest: next.Digest}: "committed"} {
-		if rec, err := v.Receipt(p); err != nil || rec.Finality != want {
-			t.Errorf("%+v, %v, want %s", rec, err, want)
-		}
-	}
-	if m, err := v.ReceiptAt(0); err != nil || m != nil {
-		t.Errorf("the receipt of the founding: %v, %v", m, err)
-	}
-	if m, err := v.ReceiptAt(active.Index); err != nil || m.Finality != client.FinalityAttested {
-		t.Errorf("%v, %v", m, err)
-	}
-	text, err := v.Bundle(api.Proof{EnvelopeID: active.EnvelopeID})
-	if got := wantBundle(t, r, text, err); got.Entry.Index != active.Index || got.Checkpoint.Size != first.Size {
-		t.Errorf("%+v", got)
-	}
-	if _, err := v.Bundle(api.Proof{Digest: next.Digest}); !errors.Is(err, api.ErrNotAttested) {
-		t.Errorf("bundle of what is not certified: %v", err)
-	}
-	for _, err := range []error{second(v.Bundle(api.Proof{})), second(v.Receipt(api.Proof{EnvelopeID: "x"})), second(v.Inclusion(api.Proof{})), second(v.DocumentText([32]byte{}))} {
-		if !errors.Is(err, api.ErrNotFound) {
-			t.Errorf("what is not there: %v", err)
-		}
-	}
-	text, err = v.SessionBundle("s1")
-	if got := wantBundle(t, r, text, err); got.Session.Tips[0].Hash.String() != active.Head || got.Checkpoint.Size != first.Size {
-		t.Errorf("the session is %+v at %d entries", got.Session, got.Checkpoint.Size)
-	}
-	newer := r.Seal()
-	text, err = v.SessionBundle("s1") // the newest seal waits, and the certified state is still the one before
-	wantBundle(t, r, text, err)
-	certify(t, r, newer)
-	text, err = v.SessionBundle("s1") // newer than the view
-	if got := wantBundle(t, r, text, err); got.Session.Tips[0].Hash.String() != next.Head || got.Checkpoint.Size != newer.Size {
-		t.Errorf("the session is %+v at %d entries", got.Session, got.Checkpoint.Size)
-	}
-	if _, err = v.SessionBundle("nobody"); !errors.Is(err, api.ErrNotFound) {
-		t.Errorf("a session that there is not: %v", err)
-	}
-	list, err := shown(t, r).Certificates(first.Size-1, 1)
-	if err != nil || len(list) != 1 || list[0].Size != first.Size {
-		t.Errorf("%+v, %v", list, err)
-	}
-	list, err = shown(t, r).Certificates(first.Size, 10)
-	if err != nil || len(list) != 1 || list[0].Size != newer.Size {
-		t.Errorf("%+v, %v", list, err)
-	}
-	digest := r.Document().Digest()
-	if text, err := v.DocumentText(digest); err != nil || string(text) != string(r.Document().Canonical()) {
-		t.Errorf("%d bytes, %v", len(text), err)
-	}
-	v.node.state.current.machine = justStarted{r.Machine}
-	var un *api.Unavailable
-	if _, err := v.SessionBundle("s1"); !errors.As(err, &un) || un.Reason == "" {
-		t.Errorf("the state is not at hand: %v", err)
 	}
 }
 

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -74,12 +73,7 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 	if err != nil || s.Breakers.Throttled+s.Breakers.Muted != 1 {
 		t.Errorf("status %+v, %v", s.Breakers, err)
 	}
-	v, err := n.state.View()
-	if err != nil {
-		t.Fatal(err)
-	}
-	shown := &apiView{View: v, region: "a"}
-	record, err := shown.Agent("alice")
+	record, err := fsm.Query(n.state, func(v *fsm.View) (*outcome.Conduct, error) { return v.Conduct("alice") })
 	if err != nil || record.Refused != int64(counts["refused"]) || record.Accepted != 1 || record.Breaker == outcome.Clear || record.DecidedAt == 0 || record.MeasuredSNR > 0.6 {
 		t.Errorf("agent %+v, %v", record, err)
 	}
@@ -107,7 +101,7 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 		t.Errorf("no metrics %v", want)
 	}
 	// A new leader limits these agents even before the next decision of a breaker.
-	if err := errors.Join(shown.Close(), n.Close()); err != nil {
+	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
 	again, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})

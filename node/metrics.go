@@ -238,3 +238,12 @@ func (m *marketMetrics) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 }
+
+// marketNow returns the state of the market, or nil if there is none.
+func (n *Node) marketNow() *fsm.MarketStanding {
+	s, err := fsm.Query(n.state, (*fsm.View).Market)
+	if err != nil {
+		return nil // requests report this error
+	}
+	return s
+}

@@ -149,7 +149,7 @@ func (n *Node) ledgerStatus(l *client.LedgerStatus) error {
 		if err != nil || all.total == 0 {
 			return err
 		}
-		l.Size, l.Root, l.LogTime = all.total, hexText(all.root), outcome.Time(v.LogTimeMillis())
+		l.Size, l.Root, l.LogTime = all.total, hex.EncodeToString(all.root[:]), outcome.Time(v.LogTimeMillis())
 		return nil
 	})
 }

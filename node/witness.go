@@ -143,7 +143,7 @@ func (w *witnesses) ask(ctx context.Context, x *witness) error {
 
 // newest returns the next request for a witness, or nil if there is nothing new.
 func (w *witnesses) newest(v *fsm.View, x *witness) (n *witnessRequest, err error) {
-	seal, cert, err := newestCertificate(v)
+	seal, cert, err := v.NewestCertificate()
 	if err != nil || seal == nil {
 		return nil, err
 	}

@@ -133,12 +133,7 @@ func TestWitnessCosigns(t *testing.T) {
 				t.Fatalf("certificate %d: %d requests, the witness is at %d of %d: %v", i, s.requests, s.tree.N, seal.Size, err)
 			}
 		}
-		v := viewOf(t, r, r.View())
-		v.node.witnesses = w
-		served, _, err := v.Checkpoint()
-		if err != nil {
-			t.Fatal(err)
-		}
+		served := certificate.WithWitnesses(r.Certify(seal), w.lines(seal.Body())...)
 		if _, _, err := torchwood.VerifyCheckpoint(served, torchwood.ThresholdPolicy(2, torchwood.OriginPolicy("test/a"), torchwood.SingleVerifierPolicy(s.signer.Verifier()))); err != nil {
 			t.Errorf("certificate %d: the witness's line is not there: %v\n%s", i, err, served)
 		}
