@@ -236,9 +236,10 @@ release-check: ## Build everything that a release publishes, into dist/: archive
 	$(GORELEASER) release --snapshot --clean --skip='$(SKIP)'
 
 .PHONY: demo
-demo: build ## A federation of 12 processes: submit, kill a leader, lose nothing, attest, catch a region that lies, verify offline
-	$(GO) build -o bin/ ./deploy/demo
-	bin/demo --bizra bin/bizra $(DEMO_FLAGS)
+demo: ## A federation of 12 processes: submit, kill a leader, lose nothing, attest, catch a region that lies, verify offline
+	@echo "Building; the first time, this takes some minutes."
+	@$(GO) test -vet off -c -o bin/e2e.test ./e2e
+	@cd e2e && ../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -narrate $(DEMO_FLAGS)
 
 .PHONY: clean
 clean: ## Remove what the targets built

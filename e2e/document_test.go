@@ -1,14 +1,11 @@
 package e2e
 
 import (
-	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/fsm/constitution"
 )
@@ -82,85 +79,6 @@ func runTour(t *testing.T, path string, commandsMin int) {
 	if err := runTourBlocks(t.Context(), blocks, tourConfig{Dir: dir, Log: &log, Env: env}); err != nil {
 		t.Errorf("%s: %v\nwhat was run:\n%s", path, err, log.String())
 	}
-}
-
-// TestDemo is not parallel, because its twelve processes are enough work for a small machine.
-func TestDemo(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "run")
-	out, errOut, code := Run(t, "", built.demo, "-v", "--bizra", built.bizra, "--dir", dir)
-	if code != 0 {
-		t.Fatalf("exit code %d\n%s%s", code, out, errOut)
-	}
-	for _, said := range []string{"Steps, in", "was killed with SIGKILL after", "What it proves", "Nothing acknowledged was lost", "What it does not prove",
-		"All 12 are ready", "finality \"attested\"", "cosigned by", "evidence against d", "EVIDENCE", `bizra_attest_evidence{of="d"} 1`,
-		"Region d: committed and no more", "valid, by federation document demo", "the bundle is not valid", "$ demo lie", "$ bizra bundle", "$ bizra verify",
-		"$ bizra federation new", "$ bizra node", "$ kill -9", "$ bizra fsck", "REJECT_IHSAN_BELOW_MIN", "REJECT_SIGNATURE"} {
-		if !strings.Contains(out, said) {
-			t.Errorf("the demo does not say %q:\n%s", said, out)
-		}
-	}
-	results := slices.DeleteFunc(strings.Split(out, "\n"), func(line string) bool { return strings.HasPrefix(line, "     ") }) // without commands
-	if len(results) > 60 {
-		t.Errorf("without -v, the demo would print %d lines, want at most 60", len(results))
-	}
-	if exists(dir) {
-		t.Error("the demo did not clean up")
-	}
-}
-
-func TestDemoFails(t *testing.T) {
-	t.Parallel()
-	dir := filepath.Join(t.TempDir(), "run")
-	if out, errOut, code := Run(t, "", built.demo, "--bizra", built.bizra, "--dir", filepath.Dir(dir)); code != 1 || !strings.Contains(errOut, "exists already") {
-		t.Errorf("a folder that is there: exit code %d\n%s%s", code, out, errOut)
-	}
-	// A program whose nodes exit at once.
-	broken := filepath.Join(t.TempDir(), "bizra")
-	script := "#!/bin/sh\nif [ \"$1\" = node ]; then echo 'the disk is on fire' >&2; exit 1; fi\nexec '" + built.bizra + "' \"$@\"\n"
-	if err := os.WriteFile(broken, []byte(script), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	out, errOut, code := Run(t, "", built.demo, "--bizra", broken, "--dir", dir)
-	if code != 1 || !strings.Contains(out, "FAILED in step 2") || !strings.Contains(errOut, "the disk is on fire") || !strings.Contains(errOut, dir) {
-		t.Errorf("a demo whose nodes fail: exit code %d\n%s%s", code, out, errOut)
-	}
-	if log, err := os.ReadFile(filepath.Join(dir, "a-1.log")); err != nil || !strings.Contains(string(log), "on fire") {
-		t.Errorf("the log was not kept: %v", err)
-	}
-}
-
-func TestDemoIsInterrupted(t *testing.T) {
-	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	dir := filepath.Join(t.TempDir(), "run")
-	out, code := interrupted(ctx, t, dir)
-	if code != 1 || !strings.Contains(out, "FAILED in step") {
-		t.Errorf("exit code %d\n%s", code, out)
-	}
-	left, err := filepath.Glob(filepath.Join(dir, "federation", "*", "state", "LOCK"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, lock := range left {
-		home := filepath.Dir(filepath.Dir(lock))
-		if _, errOut, code := Run(t, "", built.bizra, "fsck", "--home", home); code != 0 && strings.Contains(errOut, "is running") {
-			t.Errorf("the node of %s was left behind: %s", home, errOut)
-		}
-	}
-}
-
-// interrupted runs the demo until the context ends, and then interrupts it like Ctrl-C.
-func interrupted(ctx context.Context, t *testing.T, dir string) (output string, code int) {
-	t.Helper()
-	c := exec.CommandContext(ctx, built.demo, "--bizra", built.bizra, "--dir", dir)
-	c.Cancel = func() error { return c.Process.Signal(os.Interrupt) }
-	c.WaitDelay = Patience
-	out, err := c.CombinedOutput()
-	if c.ProcessState == nil {
-		t.Fatal(err)
-	}
-	return string(out), c.ProcessState.ExitCode()
 }
 
 // TestConstitutionDocument runs the commands in docs/constitution.md, with the files that it shows. Its other examples must be valid beside the

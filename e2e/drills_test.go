@@ -261,17 +261,12 @@ func TestDrillRestartWithoutDNS(t *testing.T) {
 
 // TestDrillDemo runs the demo with its twelve voters on three machines.
 func TestDrillDemo(t *testing.T) {
-	r := newRegion(t)
-	args := []string{"--bizra", built.bizra, "--dir", filepath.Join(t.TempDir(), "demo")}
-	for i, h := range place(t, r, "lan", lan, "/24") {
-		args = append(args, "--host", lan(11+i)+"="+h.Program(built.bizra))
+	d := newDemo(t)
+	hosts := place(t, newRegion(t), "lan", lan, "/24")
+	for i, v := range append(d.honest(), d.d.Voters...) {
+		ip := lan(11 + i%len(hosts))
+		v.binary = hosts[i%len(hosts)].Program(built.bizra)
+		v.listen, v.http = fmt.Sprintf("/ip4/%s/tcp/%d", ip, 4420+i), fmt.Sprintf("%s:%d", ip, 8420+i)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	out, err := exec.CommandContext(ctx, built.demo, args...).CombinedOutput()
-	if err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
-	t.Log(strings.Join(lines[max(0, len(lines)-25):], "\n"))
+	d.run()
 }

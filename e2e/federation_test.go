@@ -3,107 +3,28 @@ package e2e
 import (
 	"bytes"
 	"context"
-	"encoding/json"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/workload"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/p2p"
 )
 
 // unattestedFor is how long a test watches that a proof is not attested.
 const unattestedFor = 3 * time.Second
-
-// TestFederationAttests runs four regions of real processes. The others attest the proofs of one region, and a bundle is
-// verified after every node has stopped. A region that signs two ledgers gets and gives no more votes. The test is not
-// parallel, for small machines.
-func TestFederationAttests(t *testing.T) {
-	f := FoundFederation(t, Options{Name: "fed"}, "a", "b", "c", "d")
-	a, d := f[0], f[3]
-	doc := readDocument(t, a.Document)
-	var record workload.Record
-	agent := a.Agent("planner", &record, a.Voters...)
-	walks, err := agent.OpenAll(t.Context(), []string{"s-1", "s-2", "s-3", "s-4", "s-5"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := workload.StepAll(t.Context(), walks); err != nil {
-		t.Fatal(err)
-	}
-	receipt := submitAttested(t, a, "planner", "trip-1")
-	_, cosigners := certified(t, a.Voters[1], doc, *receipt.Index+1)
-	t.Logf("%d entries, cosigned by %v", *receipt.Index+1, cosigners)
-	bundle := filepath.Join(a.Dir, "bundle.json")
-	a.MustBizra("bundle", record.Acked()[1].Receipt.Digest, "--node", a.Voters[2].Ready.HTTP, "--wait", "--out", bundle)
-
-	speaker := d.Voters[0]
-	honest := d.Agent("driver", &record, speaker)
-	awaitFinality(t, honest, workload.OpenStep("d", "honest"), Patience, nil)
-	for _, r := range f {
-		for _, v := range r.Voters {
-			if inEvidence(t, v, "d") {
-				t.Fatalf("%s has evidence against d before d lied", v.Name)
-			}
-		}
-	}
-	equivocate(t, d.Voters[2], speaker, a.Voters[0])
-	for _, r := range f[:3] {
-		for _, v := range r.Voters {
-			Await(t, "wait until "+v.Name+" has evidence against d", func(context.Context) error {
-				if !inEvidence(t, v, "d") {
-					return errors.New("it has none")
-				}
-				return nil
-			})
-		}
-	}
-	awaitFinality(t, honest, workload.OpenStep("d", "too-late"), unattestedFor, client.ErrNotYet)
-
-	receipt = submitAttested(t, a, "planner", "trip-2")
-	if _, cosigners = certified(t, a.Voters[0], doc, *receipt.Index+1); !slices.Equal(cosigners, []string{"b", "c"}) {
-		t.Errorf("cosigned by %v, want b and c without the liar", cosigners)
-	}
-	later := filepath.Join(a.Dir, "later.json")
-	a.MustBizra("bundle", receipt.Digest, "--node", a.Voters[2].Ready.HTTP, "--wait", "--out", later)
-
-	for _, r := range f {
-		for _, v := range r.Voters {
-			if v.Running() {
-				v.Stop()
-			}
-		}
-	}
-	for _, file := range []string{bundle, later} {
-		if out := a.MustBizra("verify", file, "--federation", a.Document); !strings.Contains(out, "\nvalid, by federation document fed") {
-			t.Errorf("verify says:\n%s", out)
-		}
-	}
-	verifyTampered(t, a, bundle)
-}
-
-// submitAttested submits a proof on the command line, and waits until it is attested.
-func submitAttested(t *testing.T, r *Region, agent, session string) client.Receipt {
-	t.Helper()
-	payload := fmt.Sprintf(`{"action":"session.open","data":{"session":%q}}`, session)
-	out, errOut, code := Run(t, payload, built.bizra, "submit", "--node", r.Voters[1].Ready.HTTP, "--key", filepath.Join(r.Dir, agent+".key"),
-		"--agent-id", agent, "--wait", "attested")
-	var receipt client.Receipt
-	if err := json.Unmarshal([]byte(out), &receipt); err != nil || code != 0 || receipt.Finality != client.FinalityAttested {
-		t.Fatalf("submit: exit code %d, %v\n%s%s", code, err, out, errOut)
-	}
-	return receipt
-}
 
 // awaitFinality submits a step and waits until it is attested. If it wants an error, it waits until the limit, and the step
 // must then be committed but not attested.
@@ -194,37 +115,24 @@ func inEvidence(t *testing.T, v *Node, region string) bool {
 func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	t.Helper()
 	stolen.Stop()
-	first, err := fetch(t.Context(), speaker.Ready.HTTP+"/checkpoint")
+	show(fmt.Sprintf("# A thief signs another root with the keys in %s, and sends it to %s.", stolen.Home, to.Name))
+	home, err := node.OpenHome(stolen.Home)
 	if err != nil {
 		t.Fatal(err)
 	}
-	signed, forged := filepath.Join(t.TempDir(), "signed"), filepath.Join(t.TempDir(), "forged")
-	if err := os.WriteFile(signed, first, 0o600); err != nil {
+	c, _ := certified(t, speaker, home.Document, 1)
+	c.Root = sha256.Sum256(c.Root[:])
+	forged, err1 := checkpoint.Sign(c, home.Keys.Log)
+	address, err2 := p2p.ParseAddress(to.Ready.Address)
+	host, err3 := p2p.NewHost(p2p.Config{Key: home.NodeKey})
+	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
-	if out, errOut, code := Run(t, "", built.demo, "lie", stolen.Home, signed, forged, to.Ready.Address); code != 0 || out != "evidence against d\n" {
-		t.Fatalf("%s answers: %s, exit code %d: %s", to.Name, out, code, errOut)
-	}
-	if _, _, code := Run(t, "", built.demo, "lie", to.Home, signed, forged, to.Ready.Address); code == 0 {
-		t.Error("one region's home signs for another")
-	}
-}
-
-func verifyTampered(t *testing.T, r *Region, bundle string) {
-	t.Helper()
-	text, err := os.ReadFile(bundle)
-	if err != nil {
-		t.Fatal(err)
-	}
-	tampered := bytes.ReplaceAll(text, []byte("s-1"), []byte("s-9"))
-	if bytes.Equal(tampered, text) {
-		t.Fatal("the bundle is not of the proof that is tampered with")
-	}
-	path := filepath.Join(r.Dir, "tampered.json")
-	if err := os.WriteFile(path, tampered, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if out, errOut, code := r.Bizra("verify", path, "--federation", r.Document); code != 3 || !strings.Contains(out, "NOT VALID") || !strings.Contains(errOut, "not valid") {
-		t.Errorf("a tampered bundle: exit code %d\n%s%s", code, out, errOut)
+	message := attest.Message{Kind: attest.KindCheckpoint, Document: home.Document.Version, Payload: forged}
+	request := &attest.Exchange{Version: 1, Region: c.Region(), Document: home.Document.Version, Messages: [][]byte{message.Encode()}}
+	var response attest.Exchange
+	err = errors.Join(host.Connect(t.Context(), address), p2p.CallLimit(t.Context(), host, address.ID, p2p.ProtocolAttest, attest.ExchangeBytesMax+32<<10, request, &response), host.Close())
+	if err != nil || !slices.Equal(response.Evidence, []string{c.Region()}) {
+		t.Fatalf("%s has evidence against %v, want %s: %v", to.Name, response.Evidence, c.Region(), err)
 	}
 }

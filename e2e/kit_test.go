@@ -17,7 +17,7 @@ import (
 )
 
 // built contains the paths of the programs under test.
-var built struct{ bizra, demo, hook, judge string }
+var built struct{ bizra, hook, judge string }
 
 func TestMain(m *testing.M) {
 	os.Exit(run(m)) //nolint:forbidigo // TestMain has nobody to return an error to
@@ -27,14 +27,14 @@ func run(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "bizra-e2e-")
 	if err == nil {
 		defer os.RemoveAll(dir)
-		err = build(dir, "./cmd/bizra", "./deploy/demo", "./cmd/bizra-hook", "./cmd/bizra-judge")
+		err = build(dir, "./cmd/bizra", "./cmd/bizra-hook", "./cmd/bizra-judge")
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	in := func(name string) string { return filepath.Join(dir, name) }
-	built.bizra, built.demo, built.hook, built.judge = in("bizra"), in("demo"), in("bizra-hook"), in("bizra-judge")
+	built.bizra, built.hook, built.judge = in("bizra"), in("bizra-hook"), in("bizra-judge")
 	return m.Run()
 }
 

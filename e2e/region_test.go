@@ -247,6 +247,7 @@ func Run(t testing.TB, input, program string, args ...string) (stdout, stderr st
 	var out, errOut bytes.Buffer
 	c.Stdout, c.Stderr = &out, &errOut
 	err := c.Run()
+	show(fmt.Sprintf("$ %s %s\n%s%s%s", filepath.Base(program), strings.Join(args, " "), inputShown(input), &out, &errOut))
 	var exit *exec.ExitError
 	if err != nil && (!errors.As(err, &exit) || ctx.Err() != nil) {
 		t.Fatalf("%s %s: %v\n%s%s", program, strings.Join(args, " "), err, out.String(), errOut.String())
@@ -269,6 +270,7 @@ func (n *Node) StartUnready(flags ...string) {
 			cfg.HTTP = strings.TrimPrefix(n.Ready.HTTP, "http://")
 		}
 	}
+	show("$ bizra " + strings.Join(cfg.Args(), " ") + " &")
 	run, err := proc.Start(cfg)
 	if err != nil {
 		n.t.Fatal(err)

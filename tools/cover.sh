@@ -10,8 +10,8 @@ minimum=${1:?usage: tools/cover.sh PERCENT_MIN TIMEOUT PARALLEL}
 timeout=${2:?usage: tools/cover.sh PERCENT_MIN TIMEOUT PARALLEL}
 parallel=${3:?usage: tools/cover.sh PERCENT_MIN TIMEOUT PARALLEL}
 
-# These packages only serve tests, linters and demonstrations, so they do not count.
-not_product='client/testnode|deploy/demo|e2e|fsm/store/storetest'
+# These packages only serve tests and linters, so they do not count.
+not_product='client/testnode|e2e|fsm/store/storetest'
 not_product+='|internal/(check|clilab|detlint|fakemodel|faults|linear|proc|rpcwire|test[a-z]+|vectors|workload)'
 
 counters=$PWD/bin/cover

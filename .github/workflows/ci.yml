@@ -75,4 +75,4 @@ jobs:
     steps:
       - *checkout
       - *go
-      - run: bash .ci/run chart monitoring demo upgrade
+      - run: bash .ci/run chart monitoring upgrade
