@@ -24,7 +24,7 @@ func TestCallsOfALedger(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	signer := client.Signer{Key: key, AgentID: "ada.builder"}
+	signer := client.Sender{Key: key, AgentID: "ada.builder"}
 	r, err := c.OpenSession(t.Context(), "s1", signer)
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestCallsOfALedger(t *testing.T) {
 	if err != nil || len(scores) != 1 || scores[0].Steps < 2 || scores[0].Composite < 0.9 || scores[0].Composite > 1 || scores[0].Belief <= 0 {
 		t.Errorf("the averages are %+v (%v), want one of the steps that were accepted", scores, err)
 	}
-	if _, err := c.Approve(t.Context(), client.Grant{AgentID: "ada.builder", Call: call, Effects: edits, Until: time.Now().Add(time.Hour)}, client.Signer{Key: n.Operator, AgentID: "boss"}); err != nil {
+	if _, err := c.Approve(t.Context(), client.Grant{AgentID: "ada.builder", Call: call, Effects: edits, Until: time.Now().Add(time.Hour)}, client.Sender{Key: n.Operator, AgentID: "boss"}); err != nil {
 		t.Fatal(err)
 	}
 	want[0] = "approved uncommitted-work"
@@ -105,7 +105,7 @@ func TestNobodyPassesForAnother(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	do := func(signer client.Signer, action string, data map[string]any) {
+	do := func(signer client.Sender, action string, data map[string]any) {
 		t.Helper()
 		v, err := pci.FromGo(data)
 		if err != nil {
@@ -119,9 +119,9 @@ func TestNobodyPassesForAnother(t *testing.T) {
 			t.Fatalf("%s: %v", action, err)
 		}
 	}
-	do(client.Signer{Key: n.Operator, AgentID: "boss"}, "agent.register", map[string]any{"region": "a", "agent_id": "eve.builder", "agent_type": "PAT", "owner": "eve",
+	do(client.Sender{Key: n.Operator, AgentID: "boss"}, "agent.register", map[string]any{"region": "a", "agent_id": "eve.builder", "agent_type": "PAT", "owner": "eve",
 		"public_key": fmt.Sprintf("%x", key.Public())})
-	eve := client.Signer{Key: key, AgentID: "eve.builder"}
+	eve := client.Sender{Key: key, AgentID: "eve.builder"}
 	if _, err := c.OpenSession(t.Context(), "s1", eve); err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ func TestDocumentLimit(t *testing.T) {
 func TestAdopt(t *testing.T) {
 	var envelope, document string
 	outcome := receipt(pci.Success, knownDigest)
-	s, _ := newServer(t, &fake{adopt: func(e, d []byte) (api.Outcome, error) {
+	s, _ := newServer(t, &fake{adopt: func(e, d []byte) (api.ProofResult, error) {
 		envelope, document = string(e), string(d)
 		return outcome, nil
 	}}, api.Config{})
@@ -56,7 +56,7 @@ func TestAdopt(t *testing.T) {
 			t.Errorf("%s: %d %.200s, want %d", name, w.Code, w.Body, c.want)
 		}
 	}
-	for want, o := range map[int]api.Outcome{
+	for want, o := range map[int]api.ProofResult{
 		403: receipt(pci.RejectRoleViolation, knownDigest), 400: {Err: pci.Rejectf(pci.RejectSchema, "x")}, 500: {}} {
 		outcome = o
 		if w := call(s, "POST", "/v1/federation/adoptions", `{"proof":{},"document":{}}`); w.Code != want {
@@ -71,7 +71,7 @@ func FuzzAdopt(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	var got [][]byte
-	s, _ := newServer(f, &fake{adopt: func(e, d []byte) (api.Outcome, error) {
+	s, _ := newServer(f, &fake{adopt: func(e, d []byte) (api.ProofResult, error) {
 		got = [][]byte{e, d}
 		return receipt(pci.Success, knownDigest), nil
 	}}, api.Config{})

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// Outcome is the result of one proof: a receipt, or an error that says why there is none.
-type Outcome struct {
+// ProofResult is the result of one proof: a receipt, or an error that says why there is none.
+type ProofResult struct {
 	Receipt *client.Receipt
 	Err     error // nil if there is a receipt; see [Backend]
 }
@@ -37,7 +37,7 @@ const (
 //   - Any other error is a fault of the node. Its text is not sent to the client.
 type Backend interface {
 	// Submit submits envelopes unchanged, and returns an outcome for each in order. An error applies to all of them.
-	Submit(ctx context.Context, raw [][]byte) ([]Outcome, error)
+	Submit(ctx context.Context, raw [][]byte) ([]ProofResult, error)
 	// Adopt submits the envelope that adopts or approves a federation document, and the document. Both are canonical JSON.
 	Adopt(ctx context.Context, envelope, document []byte) (*client.Receipt, error)
 	// View opens a consistent view of the state. The caller must close it.

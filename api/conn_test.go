@@ -193,9 +193,9 @@ func TestMalformed(t *testing.T) {
 func TestConnectionLimit(t *testing.T) {
 	const get, post = "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n", "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}"
 	var block chan struct{} // of the bubble
-	f := &fake{submit: func(context.Context, [][]byte) ([]api.Outcome, error) {
+	f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
 		<-block
-		return []api.Outcome{receipt(pci.Success, knownDigest)}, nil
+		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
 	}}
 	inBubble(t, f, api.Config{ConnectionsMax: 2}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		block = make(chan struct{})
@@ -287,10 +287,10 @@ func TestTenThousandConnections(t *testing.T) {
 // TestRequestLimit: requests beyond the limit get 429. Health and metrics still work.
 func TestRequestLimit(t *testing.T) {
 	entered, block := make(chan struct{}, 2), make(chan struct{})
-	f := &fake{submit: func(context.Context, [][]byte) ([]api.Outcome, error) {
+	f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
 		entered <- struct{}{}
 		<-block
-		return []api.Outcome{receipt(pci.Success, knownDigest)}, nil
+		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
 	}}
 	s, reg := newServer(t, f, api.Config{RequestsMax: 2})
 	codes := make(chan int)
@@ -323,7 +323,7 @@ func TestRequestLimit(t *testing.T) {
 
 // TestRequestTimeout: the server must not wait for ever for a backend.
 func TestRequestTimeout(t *testing.T) {
-	f := &fake{submit: func(ctx context.Context, _ [][]byte) ([]api.Outcome, error) {
+	f := &fake{submit: func(ctx context.Context, _ [][]byte) ([]api.ProofResult, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}}
@@ -339,9 +339,9 @@ func TestRequestTimeout(t *testing.T) {
 
 // TestShutdown waits for active requests, but no longer than allowed.
 func TestShutdown(t *testing.T) {
-	f := &fake{submit: func(context.Context, [][]byte) ([]api.Outcome, error) {
+	f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
 		<-time.After(10 * time.Second)
-		return []api.Outcome{receipt(pci.Success, knownDigest)}, nil
+		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
 	}}
 	const post = "POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}"
 	for _, patience := range []time.Duration{3 * time.Second, time.Minute} {

@@ -38,9 +38,9 @@ type fake struct {
 	t        testing.TB
 	mu       sync.Mutex
 	batches  [][][]byte // as they came
-	submit   func(ctx context.Context, raw [][]byte) ([]api.Outcome, error)
+	submit   func(ctx context.Context, raw [][]byte) ([]api.ProofResult, error)
 	refuse   func(c api.Consistency) error // a view
-	adopt    func(envelope, document []byte) (api.Outcome, error)
+	adopt    func(envelope, document []byte) (api.ProofResult, error)
 	ready    error
 	open     int // views
 	region   *testregion.Region
@@ -118,14 +118,14 @@ func (f *fake) Pattern(_ context.Context, digest [32]byte) (*client.PatternRecor
 	return nil, fsm.ErrNotFound
 }
 
-func (f *fake) Submit(ctx context.Context, raw [][]byte) ([]api.Outcome, error) {
+func (f *fake) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, error) {
 	f.mu.Lock()
 	f.batches = append(f.batches, raw)
 	f.mu.Unlock()
 	if f.submit != nil {
 		return f.submit(ctx, raw)
 	}
-	outs := make([]api.Outcome, len(raw))
+	outs := make([]api.ProofResult, len(raw))
 	for i, b := range raw {
 		env, err := pci.Decode(b)
 		if err == nil {
@@ -147,9 +147,9 @@ func (f *fake) Adopt(_ context.Context, envelope, document []byte) (*client.Rece
 
 func hexOf(b [32]byte) string { return hex.EncodeToString(b[:]) }
 
-func receipt(code pci.Code, digest string) api.Outcome {
+func receipt(code pci.Code, digest string) api.ProofResult {
 	index := int64(7)
-	return api.Outcome{Receipt: &client.Receipt{Version: 1, Digest: digest, Code: code, Name: code.String(),
+	return api.ProofResult{Receipt: &client.Receipt{Version: 1, Digest: digest, Code: code, Name: code.String(),
 		Message: code.Sentence(), Finality: client.FinalityCommitted, Index: &index}}
 }
 
@@ -259,11 +259,11 @@ func ledgerOf(t testing.TB, size, covers int64) *testregion.Region {
 	return r
 }
 
-func grant(operator, agent *testfed.Signer) *pci.Envelope {
+func grant(operator, agent *testfed.Sender) *pci.Envelope {
 	return operator.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-" + agent.AgentID, "amount_micro": 1_000_000_000}, "")
 }
 
-func issue(agent *testfed.Signer) *pci.Envelope {
+func issue(agent *testfed.Sender) *pci.Envelope {
 	return agent.Sign("market.issue", map[string]any{"region": "a", "resource": "gpu", "quantity": 1, "price_micro": 5_000_000}, "")
 }
 

@@ -24,8 +24,8 @@ func FuzzLines(f *testing.F) {
 		[]byte(" \n \t\r\n"), []byte("{\"a\":\"\u2028\"}\n"), bytes.Repeat([]byte("{}\n"), 513)} {
 		f.Add(seed)
 	}
-	backend := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.Outcome, error) {
-		outs := make([]api.Outcome, len(raw))
+	backend := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
+		outs := make([]api.ProofResult, len(raw))
 		for i := range raw {
 			outs[i] = receipt(pci.Success, knownDigest)
 		}

@@ -74,11 +74,11 @@ func (m *metrics) answered(route string, status int, took time.Duration) {
 	m.seconds.WithLabelValues(route).Observe(took.Seconds())
 }
 
-func (m *metrics) proof(o Outcome) {
+func (m *metrics) proof(o ProofResult) {
 	m.proofs.WithLabelValues(outcomeName(o)).Inc()
 }
 
-func outcomeName(o Outcome) string {
+func outcomeName(o ProofResult) string {
 	if o.Err == nil {
 		return o.Receipt.Code.String()
 	}

@@ -183,7 +183,7 @@ func (s *Server) oneProof(ctx context.Context, decide func(context.Context) (*cl
 		}
 		return jsonReply(rec, err)
 	})
-	s.metrics.proof(Outcome{rec, err})
+	s.metrics.proof(ProofResult{rec, err})
 	if err != nil {
 		return nil, err
 	}
@@ -238,7 +238,7 @@ func retryAfter(r *client.Receipt, now time.Time) time.Duration {
 }
 
 // decide submits envelopes to the backend and checks that it returns all outcomes.
-func (s *Server) decide(ctx context.Context, raw [][]byte) ([]Outcome, error) {
+func (s *Server) decide(ctx context.Context, raw [][]byte) ([]ProofResult, error) {
 	outs, err := s.backend.Submit(ctx, raw)
 	if err != nil {
 		return nil, fmt.Errorf("submit %d proofs: %w", len(raw), err)
@@ -299,7 +299,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 	if len(lines) == 0 {
 		return nil, rejected(pci.Rejectf(pci.RejectSchema, "The body is empty: send one envelope a line."))
 	}
-	outs := make([]Outcome, len(lines))
+	outs := make([]ProofResult, len(lines))
 	var raw [][]byte
 	var at []int // indices of the lines that the backend gets
 	for i, line := range lines {
@@ -320,7 +320,7 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 		})
 		if err != nil {
 			for range raw {
-				s.metrics.proof(Outcome{Err: err})
+				s.metrics.proof(ProofResult{Err: err})
 			}
 			return nil, err
 		}
@@ -338,7 +338,7 @@ func tooManyLines(n int) *failure {
 	return failf(http.StatusRequestEntityTooLarge, "The body has %d lines, and at most %d are allowed: split it into several requests.", n, client.BatchLinesMax)
 }
 
-func (s *Server) outcomeLine(ctx context.Context, o Outcome) []byte {
+func (s *Server) outcomeLine(ctx context.Context, o ProofResult) []byte {
 	if o.Err == nil {
 		text, err := json.Marshal(o.Receipt)
 		if err == nil {

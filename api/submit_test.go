@@ -34,8 +34,8 @@ func TestStatusByCode(t *testing.T) {
 			status = s
 		}
 		t.Run(code.String(), func(t *testing.T) {
-			f := &fake{submit: func(context.Context, [][]byte) ([]api.Outcome, error) {
-				return []api.Outcome{receipt(code, knownDigest)}, nil
+			f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) {
+				return []api.ProofResult{receipt(code, knownDigest)}, nil
 			}}
 			s, _ := newServer(t, f, api.Config{})
 			w := call(s, "POST", "/v1/proofs", "{}")
@@ -52,8 +52,8 @@ func TestStatusByCode(t *testing.T) {
 			if code == pci.Success {
 				return
 			}
-			f.submit = func(context.Context, [][]byte) ([]api.Outcome, error) {
-				return []api.Outcome{{Err: fmt.Errorf("gate: %w", pci.Rejectf(code, "change this"))}}, nil
+			f.submit = func(context.Context, [][]byte) ([]api.ProofResult, error) {
+				return []api.ProofResult{{Err: fmt.Errorf("gate: %w", pci.Rejectf(code, "change this"))}}, nil
 			}
 			w = call(s, "POST", "/v1/proofs", "{}")
 			p := recorded(t, w, status)
@@ -68,7 +68,7 @@ func TestStatusByCode(t *testing.T) {
 func TestRetryAfterOfALimit(t *testing.T) {
 	out := receipt(pci.RejectRateLimited, knownDigest)
 	out.Receipt.Agent = &client.Standing{Until: outcome.Time(time.Now().Add(5 * time.Hour).UnixMilli())}
-	s, _ := newServer(t, &fake{submit: func(context.Context, [][]byte) ([]api.Outcome, error) { return []api.Outcome{out}, nil }}, api.Config{})
+	s, _ := newServer(t, &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return []api.ProofResult{out}, nil }}, api.Config{})
 	w := call(s, "POST", "/v1/proofs", "{}")
 	if seconds, err := strconv.Atoi(w.Header().Get("Retry-After")); err != nil || seconds < 17_990 || seconds > 18_000 {
 		t.Errorf("Retry-After %q, want five hours", w.Header().Get("Retry-After"))
@@ -91,7 +91,7 @@ func TestBackendErrors(t *testing.T) {
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			f := &fake{submit: func(context.Context, [][]byte) ([]api.Outcome, error) { return nil, c.err }}
+			f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return nil, c.err }}
 			s, _ := newServer(t, f, api.Config{})
 			for _, media := range []string{client.MediaJSON, client.MediaNDJSON} {
 				w := call(s, "POST", "/v1/proofs", "{}", "Content-Type", media)
@@ -106,10 +106,10 @@ func TestBackendErrors(t *testing.T) {
 		})
 	}
 	t.Run("broken backend", func(t *testing.T) {
-		for name, submit := range map[string]func(context.Context, [][]byte) ([]api.Outcome, error){
-			"too few outcomes": func(context.Context, [][]byte) ([]api.Outcome, error) { return nil, nil },
-			"empty outcome":    func(context.Context, [][]byte) ([]api.Outcome, error) { return make([]api.Outcome, 1), nil },
-			"panic":            func(context.Context, [][]byte) ([]api.Outcome, error) { panic("boom") },
+		for name, submit := range map[string]func(context.Context, [][]byte) ([]api.ProofResult, error){
+			"too few outcomes": func(context.Context, [][]byte) ([]api.ProofResult, error) { return nil, nil },
+			"empty outcome":    func(context.Context, [][]byte) ([]api.ProofResult, error) { return make([]api.ProofResult, 1), nil },
+			"panic":            func(context.Context, [][]byte) ([]api.ProofResult, error) { panic("boom") },
 		} {
 			s, reg := newServer(t, &fake{submit: submit}, api.Config{RequestsMax: 1})
 			for range 2 { // a second time: the slot was given back
@@ -274,8 +274,8 @@ func TestLines(t *testing.T) {
 
 // TestLimitsOfBodies tests both sides of every limit.
 func TestLimitsOfBodies(t *testing.T) {
-	accept := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.Outcome, error) {
-		outs := make([]api.Outcome, len(raw))
+	accept := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
+		outs := make([]api.ProofResult, len(raw))
 		for i := range outs {
 			outs[i] = receipt(pci.Success, knownDigest)
 		}
@@ -328,10 +328,10 @@ func TestLimitsOfBodies(t *testing.T) {
 // TestMemoryBudget checks that the memory limit is kept, and that all memory is returned.
 func TestMemoryBudget(t *testing.T) {
 	block, entered := make(chan struct{}), make(chan struct{})
-	f := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.Outcome, error) {
+	f := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
 		entered <- struct{}{}
 		<-block
-		return []api.Outcome{receipt(pci.Success, knownDigest)}, nil
+		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
 	}}
 	cfg := api.Config{BodiesBytesMax: client.ProofBytesMax + 8<<10}
 	s, reg := newServer(t, f, cfg)
@@ -391,8 +391,8 @@ func counterWith(t *testing.T, reg *prometheus.Registry, name, label, value stri
 
 // TestPlainCredentials: credentials must not reach the ledger, because it stores them for ever.
 func TestPlainCredentials(t *testing.T) {
-	f := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.Outcome, error) {
-		outs := make([]api.Outcome, len(raw))
+	f := &fake{submit: func(_ context.Context, raw [][]byte) ([]api.ProofResult, error) {
+		outs := make([]api.ProofResult, len(raw))
 		for i := range outs {
 			outs[i] = receipt(pci.Success, knownDigest)
 		}

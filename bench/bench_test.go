@@ -144,7 +144,7 @@ func TestSystems(t *testing.T) {
 	}
 	b := bench{
 		options: options{etcd: true, tessera: true, comet: true},
-		region:  &region{agents: []client.Signer{{Key: key, AgentID: "alice"}}, known: client.Context{Region: "a", PolicyHash: "p"}},
+		region:  &region{agents: []client.Sender{{Key: key, AgentID: "alice"}}, known: client.Context{Region: "a", PolicyHash: "p"}},
 	}
 	for _, e := range b.entrants() {
 		if e.name == "bizra" {
@@ -180,7 +180,7 @@ func TestBoundVerifies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	agent := workload.Agent{Signer: client.Signer{Key: key, AgentID: "alice"}, Known: client.Context{Region: "a", PolicyHash: "p"}}
+	agent := workload.Agent{Signer: client.Sender{Key: key, AgentID: "alice"}, Known: client.Context{Region: "a", PolicyHash: "p"}}
 	env, err := agent.Sign(workload.OpenStep("a", "s"))
 	if err != nil {
 		t.Fatal(err)

@@ -37,7 +37,7 @@ type region struct {
 	leader  int              // index in voters
 	address string           // of the leader's HTTP interface
 	known   client.Context
-	agents  []client.Signer
+	agents  []client.Sender
 	conns   connections
 	entries int64 // number of entries that every voter must have
 }
@@ -137,7 +137,7 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 	if err != nil {
 		return err
 	}
-	operator := workload.Agent{Client: r.clients[r.leader], Signer: client.Signer{Key: key, AgentType: pci.AgentSAT}, Known: r.known, Record: &workload.Record{}}
+	operator := workload.Agent{Client: r.clients[r.leader], Signer: client.Sender{Key: key, AgentType: pci.AgentSAT}, Known: r.known, Record: &workload.Record{}}
 	steps := make([]workload.Step, agentsCount)
 	for i := range steps {
 		key, err := pci.GenerateKey()
@@ -145,7 +145,7 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 			return err
 		}
 		id := fmt.Sprintf("agent-%d", i)
-		r.agents = append(r.agents, client.Signer{Key: key, AgentID: id})
+		r.agents = append(r.agents, client.Sender{Key: key, AgentID: id})
 		steps[i] = workload.RegisterStep(policy.Region, id, key.Public())
 	}
 	if _, err := operator.SubmitAll(ctx, steps); err != nil {

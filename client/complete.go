@@ -14,14 +14,14 @@ import (
 )
 
 // Scores that a signer claims by default. They pass the gates of the default constitution (0.95 for Ihsan, 0.85 for SNR),
-// and the SNR score is high enough for the ethics score. If you can measure these scores, set them in [Signer].
+// and the SNR score is high enough for the ethics score. If you can measure these scores, set them in [Sender].
 const (
 	IhsanScoreDefault = 0.99
 	SNRScoreDefault   = 0.95
 )
 
-// Signer has the key that signs proofs, and the claims in them.
-type Signer struct {
+// Sender has the key that signs proofs, and the claims in them.
+type Sender struct {
 	Key        pci.Signer
 	AgentID    string  // default: "agent-" and the first 16 hexadecimal digits of the public key
 	AgentType  string  // PAT or SAT; default: PAT
@@ -93,8 +93,8 @@ func (p *Payload) Session() string {
 }
 
 // Complete adds what the payload left out, and signs it. Actions that do not build on a session's head get data.region.
-// Free text is handled as [Signer.Texts] says. This function sends no requests; [Client.Complete] does.
-func Complete(p *Payload, s Signer, c Context) (*Proof, error) {
+// Free text is handled as [Sender.Texts] says. This function sends no requests; [Client.Complete] does.
+func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 	if s.Key == nil {
 		return nil, errors.New("sign a payload: no key was given")
 	}
@@ -128,7 +128,7 @@ func withMember(object pci.Value, name string, value any) (pci.Value, error) {
 
 // Complete reads the policy_hash from the region and calls the function [Complete]. If an action builds on a session and has no state_hash,
 // it uses the session's only tip. It also derives the effects of a shell command: see [Payload.DeriveEffects].
-func (c *Client) Complete(ctx context.Context, p *Payload, s Signer) (*Proof, error) {
+func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, error) {
 	known, err := c.Context(ctx)
 	if err != nil {
 		return nil, err

@@ -38,7 +38,7 @@ func TestComplete(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			env, err := client.Complete(p, client.Signer{Key: key}, known)
+			env, err := client.Complete(p, client.Sender{Key: key}, known)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -54,7 +54,7 @@ func TestComplete(t *testing.T) {
 			}
 		})
 	}
-	if _, err := client.Complete(&client.Payload{}, client.Signer{}, known); err == nil {
+	if _, err := client.Complete(&client.Payload{}, client.Sender{}, known); err == nil {
 		t.Error("signed without a key")
 	}
 }
@@ -86,7 +86,7 @@ func FuzzParsePayload(f *testing.F) {
 			return
 		}
 		_ = p.Session()
-		env, err := client.Complete(p, client.Signer{Key: key}, client.Context{PolicyHash: policyHash, Region: "a"})
+		env, err := client.Complete(p, client.Sender{Key: key}, client.Context{PolicyHash: policyHash, Region: "a"})
 		if err != nil {
 			return
 		}
@@ -124,7 +124,7 @@ func TestCompleteFromNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		env, err := c.Complete(t.Context(), p, client.Signer{Key: pci.NewKeyFromSeed([32]byte{9})})
+		env, err := c.Complete(t.Context(), p, client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})})
 		switch {
 		case x.says != "" && (err == nil || !strings.Contains(err.Error(), x.says)):
 			t.Errorf("%s: %v, want %q", x.payload, err, x.says)

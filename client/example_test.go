@@ -23,7 +23,7 @@ func must[T any](v T, err error) T {
 }
 
 // sign completes a payload and signs it.
-func sign(ctx context.Context, c *client.Client, s client.Signer, payload string) []byte {
+func sign(ctx context.Context, c *client.Client, s client.Sender, payload string) []byte {
 	p := must(client.ParsePayload([]byte(payload)))
 	return must(c.Complete(ctx, p, s)).Submission()
 }
@@ -41,7 +41,7 @@ func Example() {
 	defer c.Close()
 
 	key := must(pci.GenerateKey()) // or pci.LoadKey("agent.key")
-	build := must(c.OpenSession(ctx, "build-17", client.Signer{Key: key, AgentID: "builder"}))
+	build := must(c.OpenSession(ctx, "build-17", client.Sender{Key: key, AgentID: "builder"}))
 	for _, command := range []string{"make test", "rm -rf /"} {
 		action := client.Action{Operation: "run a command", Type: "execute", Input: map[string]any{"command": command}, Description: "Builds the release."}
 		receipt, err := build.Do(ctx, action, func(context.Context) error {
@@ -68,7 +68,7 @@ func ExampleClient_Submit() {
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
-	signer := client.Signer{Key: must(pci.GenerateKey()), AgentID: "builder"}
+	signer := client.Sender{Key: must(pci.GenerateKey()), AgentID: "builder"}
 
 	for _, payload := range []string{
 		`{"action": "session.open", "data": {"session": "build-17"}}`,
@@ -92,7 +92,7 @@ func ExampleClient_SubmitAll() {
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
-	signer := client.Signer{Key: must(pci.GenerateKey()), AgentID: "builder"}
+	signer := client.Sender{Key: must(pci.GenerateKey()), AgentID: "builder"}
 
 	var proofs [][]byte
 	for i := range 3 {
@@ -120,7 +120,7 @@ func ExampleClient_Await() {
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
-	signer := client.Signer{Key: must(pci.GenerateKey()), AgentID: "builder"}
+	signer := client.Sender{Key: must(pci.GenerateKey()), AgentID: "builder"}
 
 	receipt := must(c.Submit(ctx, sign(ctx, c, signer, `{"action": "session.open", "data": {"session": "build-17"}}`)))
 	fmt.Println(receipt.Finality)
@@ -147,7 +147,7 @@ func ExampleClient_Events() {
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
-	signer := client.Signer{Key: must(pci.GenerateKey()), AgentID: "builder"}
+	signer := client.Sender{Key: must(pci.GenerateKey()), AgentID: "builder"}
 	for _, session := range []string{"one", "two"} {
 		must(c.Submit(ctx, sign(ctx, c, signer, fmt.Sprintf(`{"action": "session.open", "data": {"session": %q}}`, session))))
 	}
@@ -195,8 +195,8 @@ func ExampleClient_Approve() {
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
-	agent := client.Signer{Key: must(pci.GenerateKey()), AgentID: "builder"}
-	operator := client.Signer{Key: node.Operator, AgentID: "ada"}
+	agent := client.Sender{Key: must(pci.GenerateKey()), AgentID: "builder"}
+	operator := client.Sender{Key: node.Operator, AgentID: "ada"}
 
 	effects := []effect.Effect{{Does: "delete", What: "edits", Where: "project"}}
 	const call = "6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a6f1d1f2a" // made by the agent's hook

@@ -37,14 +37,14 @@ type Question struct {
 // Judgement says whether a proof would pass on the node that was asked. It is no promise: time, replay, the session's state and the budget
 // are only checked when a proof is applied.
 type Judgement struct {
-	Passed     bool          `json:"passed"`
-	DecidedBy  string        `json:"decided_by"`        // first gate that would refuse the proof, or [DecidedByNone]
-	Ruling     *Ruling       `json:"ruling,omitempty"`  // rule that matched, for a transition to computing
-	Message    string        `json:"message"`           // one sentence for people
-	ToPass     []string      `json:"to_pass,omitempty"` // what to change, for people
-	Region     string        `json:"region,omitempty"`
-	PolicyHash string        `json:"policy_hash"`    // in force
-	Fate       *fate.Verdict `json:"fate,omitempty"` // for a transition
+	Passed     bool             `json:"passed"`
+	DecidedBy  string           `json:"decided_by"`        // first gate that would refuse the proof, or [DecidedByNone]
+	Ruling     *Ruling          `json:"ruling,omitempty"`  // rule that matched, for a transition to computing
+	Message    string           `json:"message"`           // one sentence for people
+	ToPass     []string         `json:"to_pass,omitempty"` // what to change, for people
+	Region     string           `json:"region,omitempty"`
+	PolicyHash string           `json:"policy_hash"`    // in force
+	Fate       *fate.Assessment `json:"fate,omitempty"` // for a transition
 	// Agent is the region's record of the agent. It is nil if the agent is not registered.
 	Agent *AgentRecord `json:"agent,omitempty"`
 }

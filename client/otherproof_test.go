@@ -14,7 +14,7 @@ import (
 // TestAnswersAboutOtherProofs: the client must refuse a receipt for another proof, from a node or a proxy.
 func TestAnswersAboutOtherProofs(t *testing.T) {
 	env, err := client.Complete(&client.Payload{Action: "session.open", Data: mustParse(t, `{"session":"s"}`)},
-		client.Signer{Key: pci.NewKeyFromSeed([32]byte{9})}, client.Context{PolicyHash: policyHash, Region: "a", StateHash: headHash})
+		client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})}, client.Context{PolicyHash: policyHash, Region: "a", StateHash: headHash})
 	if err != nil {
 		t.Fatal(err)
 	}

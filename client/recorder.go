@@ -23,7 +23,7 @@ const (
 )
 
 // Action describes something that an agent wants to do. The region refuses an action without enough description, so set the first four
-// fields. [Signer.Texts] decides where Input and Description are stored. By default they are outside the ledger, and can be erased.
+// fields. [Sender.Texts] decides where Input and Description are stored. By default they are outside the ledger, and can be erased.
 type Action struct {
 	Operation   string // what the agent does, such as "deploy the shop"; it stays in the ledger for ever
 	Type        string // read, write, delete, send, or another word such as execute if the action may do several of these
@@ -38,7 +38,7 @@ type Action struct {
 // A Recorder is safe for concurrent use, but runs one action at a time.
 type Recorder struct {
 	client *Client
-	signer Signer
+	signer Sender
 	id     string
 
 	mu      sync.Mutex // held while an action runs
@@ -49,7 +49,7 @@ type Recorder struct {
 
 // OpenSession opens a session and returns a recorder for it. If the session exists already, the recorder continues it,
 // for example after a restart of the process.
-func (c *Client) OpenSession(ctx context.Context, id string, s Signer) (*Recorder, error) {
+func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorder, error) {
 	if s.Key == nil {
 		return nil, errors.New("open a session: no key was given")
 	}

@@ -21,7 +21,7 @@ import (
 type recording struct {
 	t      *testing.T
 	client *client.Client
-	signer client.Signer
+	signer client.Sender
 	silent atomic.Bool // the node gets requests, and the client gets no answers
 }
 
@@ -35,7 +35,7 @@ func newRecording(t *testing.T) *recording {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &recording{t: t, signer: client.Signer{Key: key, AgentID: "builder"}}
+	r := &recording{t: t, signer: client.Sender{Key: key, AgentID: "builder"}}
 	address, err := url.Parse(node.URL)
 	if err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// The values of [Signer.Texts]: what happens to the free text in a payload. Free text is the reason, the intent, the input, the description
+// The values of [Sender.Texts]: what happens to the free text in a payload. Free text is the reason, the intent, the input, the description
 // and the rationale. The ledger is kept for ever and copied to other regions, so by default it contains only digests of the texts.
 const (
 	TextsBeside = "beside" // the region stores the texts beside the ledger, and an operator can erase them

@@ -27,7 +27,7 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 	defer c.Close()
 	key := pci.NewKeyFromSeed([32]byte{9})
 	const about, input = "Writes to Ada Lovelace.", "ada@example.org"
-	s, err := c.OpenSession(t.Context(), "mail", client.Signer{Key: key})
+	s, err := c.OpenSession(t.Context(), "mail", client.Sender{Key: key})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +58,7 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	proof, err := c.Complete(t.Context(), &client.Payload{Action: "text.erase", Data: erase, StateHash: new(string)}, client.Signer{Key: node.Operator})
+	proof, err := c.Complete(t.Context(), &client.Payload{Action: "text.erase", Data: erase, StateHash: new(string)}, client.Sender{Key: node.Operator})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 func TestSigningTexts(t *testing.T) {
 	const payload = `{"action":"session.transition","data":{"session":"s","to":"active","operation":"move","intent":"move","reason":"private","input":{"a":1},` +
 		`"meta":{"description":"secret","rationale":"","ticket":"T-1"}}}`
-	sign := func(payload string, signer client.Signer, known client.Context) *client.Proof {
+	sign := func(payload string, signer client.Sender, known client.Context) *client.Proof {
 		t.Helper()
 		p, err := client.ParsePayload([]byte(payload))
 		if err != nil {
@@ -85,7 +85,7 @@ func TestSigningTexts(t *testing.T) {
 		return proof
 	}
 	for mode, texts := range map[string]int{"": 3, client.TextsBeside: 3, client.TextsNone: 0, client.TextsPlain: 0} {
-		proof := sign(payload, client.Signer{Texts: mode}, client.Context{})
+		proof := sign(payload, client.Sender{Texts: mode}, client.Context{})
 		data := string(proof.Payload.Data.AppendCanonical(nil))
 		plain := strings.Contains(data, "private") && strings.Contains(data, "secret") && strings.Contains(data, `"input":{"a":1}`)
 		if plain != (mode == client.TextsPlain) || len(proof.Texts) != texts || !strings.Contains(data, `"intent":"move"`) || !strings.Contains(data, "T-1") {
@@ -94,7 +94,7 @@ func TestSigningTexts(t *testing.T) {
 	}
 	other := strings.Replace(payload, `"intent":"move"`, `"intent":"go on"`, 1)
 	for plain, texts := range map[bool]int{true: 3, false: 4} {
-		if proof := sign(other, client.Signer{}, client.Context{PlainIntent: plain}); len(proof.Texts) != texts {
+		if proof := sign(other, client.Sender{}, client.Context{PlainIntent: plain}); len(proof.Texts) != texts {
 			t.Errorf("where an intent must be plain (%t): %d texts", plain, len(proof.Texts))
 		}
 	}
@@ -102,7 +102,7 @@ func TestSigningTexts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := client.Complete(p, client.Signer{Key: pci.NewKeyFromSeed([32]byte{9}), Texts: "besides"}, client.Context{}); err == nil {
+	if _, err := client.Complete(p, client.Sender{Key: pci.NewKeyFromSeed([32]byte{9}), Texts: "besides"}, client.Context{}); err == nil {
 		t.Error("a mode that is none was taken")
 	}
 }

@@ -84,7 +84,7 @@ func refusedBeforeFounding(t *testing.T, n *Node) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	early := &workload.Agent{Signer: client.Signer{Key: key}, Known: client.Context{Region: "a"}}
+	early := &workload.Agent{Signer: client.Sender{Key: key}, Known: client.Context{Region: "a"}}
 	env, err := early.Sign(workload.OpenStep("a", "early"))
 	if err != nil {
 		t.Fatal(err)

@@ -521,9 +521,9 @@ func (r *Region) Agent(id string, record *workload.Record, nodes ...*Node) *work
 		r.t.Fatal(err)
 	}
 	known := client.Context{PolicyHash: policy.PolicyHash, Region: policy.Region}
-	operator := &workload.Agent{Client: c, Signer: client.Signer{Key: operatorKey, AgentType: pci.AgentSAT}, Known: known, Record: record}
+	operator := &workload.Agent{Client: c, Signer: client.Sender{Key: operatorKey, AgentType: pci.AgentSAT}, Known: known, Record: record}
 	if _, err := operator.Submit(r.t.Context(), workload.RegisterStep(policy.Region, id, key.Public())); err != nil {
 		r.t.Fatalf("register agent %s: %v", id, err)
 	}
-	return &workload.Agent{Client: c, Signer: client.Signer{Key: key, AgentID: id}, Known: known, Record: record}
+	return &workload.Agent{Client: c, Signer: client.Sender{Key: key, AgentID: id}, Known: known, Record: record}
 }

@@ -131,7 +131,7 @@ func TestAdoptionRefused(t *testing.T) {
 		name   string
 		next   func(*testfed.Federation) *testfed.Federation
 		text   func(d []byte) []byte // what comes beside the proof; nil: the document
-		signer func(r *rig) *testfed.Signer
+		signer func(r *rig) *testfed.Sender
 		code   pci.Code
 		says   string
 		entry  bool
@@ -139,9 +139,9 @@ func TestAdoptionRefused(t *testing.T) {
 		{"without the document", sound, func([]byte) []byte { return nil }, nil, pci.RejectSchema, "submit both together", false},
 		{"with another text", sound, func([]byte) []byte { return []byte("{}") }, nil, pci.RejectSchema, "submit both together", false},
 		{"in another form", sound, func(d []byte) []byte { return append(d, '\n') }, nil, pci.RejectSchema, "submit both together", false},
-		{"an agent's proof", sound, nil, func(r *rig) *testfed.Signer { return r.fed.Agent("alice", r.now) }, pci.RejectRoleViolation, "operators-only", true},
-		{"a stranger's proof", sound, nil, func(r *rig) *testfed.Signer { return r.fed.Agent("mallory", r.now) }, pci.RejectRoleViolation, "does not belong to an operator", false},
-		{"under another policy", sound, nil, func(r *rig) *testfed.Signer {
+		{"an agent's proof", sound, nil, func(r *rig) *testfed.Sender { return r.fed.Agent("alice", r.now) }, pci.RejectRoleViolation, "operators-only", true},
+		{"a stranger's proof", sound, nil, func(r *rig) *testfed.Sender { return r.fed.Agent("mallory", r.now) }, pci.RejectRoleViolation, "does not belong to an operator", false},
+		{"under another policy", sound, nil, func(r *rig) *testfed.Sender {
 			s := r.fed.Operator("a", r.now)
 			s.PolicyHash = strings.Repeat("0", 64)
 			return s

@@ -28,7 +28,7 @@ func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
 
 	operator, changing := fed.Operator("a", start), fed.Agent("changing", start)
 	opens := 0
-	opened := func(a *testfed.Signer) *pci.Envelope {
+	opened := func(a *testfed.Sender) *pci.Envelope {
 		opens++
 		return a.Sign("session.open", open(fmt.Sprintf("s%d", opens)), "")
 	}

@@ -30,7 +30,7 @@ func TestNoProofStopsApply(t *testing.T) {
 		fed := rapid.SampledFrom(feds).Draw(rt, "federation")
 		r := newRig(t, fed)
 		c := &chooser{rt: rt, r: r, heads: []fsm.Receipt{{Details: outcome.Details{Session: "s"}}, {Details: outcome.Details{Session: "t", Head: strings.Repeat("ab", 32)}}}}
-		c.senders = []*testfed.Signer{r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("bob", strings.Repeat("\"", 256), false),
+		c.senders = []*testfed.Sender{r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("bob", strings.Repeat("\"", 256), false),
 			fed.Agent("stranger", r.now), fed.Operator("a", r.now)}
 		if fed == feds[0] {
 			r.trades("alice", "acme", 8)
@@ -78,13 +78,13 @@ func TestNoProofStopsApply(t *testing.T) {
 type chooser struct {
 	rt      *rapid.T
 	r       *rig
-	senders []*testfed.Signer
+	senders []*testfed.Sender
 	heads   []fsm.Receipt // that made nodes of sessions
 	at      fsm.Receipt   // where the proof under way builds on
 }
 
 func (c *chooser) proof() *pci.Envelope {
-	s := rapid.SampledFrom(append([]*testfed.Signer{c.senders[0], c.senders[0], c.senders[0], c.senders[0]}, c.senders...)).Draw(c.rt, "sender")
+	s := rapid.SampledFrom(append([]*testfed.Sender{c.senders[0], c.senders[0], c.senders[0], c.senders[0]}, c.senders...)).Draw(c.rt, "sender")
 	action := rapid.SampledFrom([]string{"session.open", "session.transition", "session.transition", "session.transition", "session.branch", "session.merge",
 		"session.rollback", "pattern.elevate", "approval.grant", "market.issue", "market.reassess", "market.buy", "market.release", "market.pay",
 		"agent.register", "agent.revoke", "region.voter", "federation.adopt", "region.recover", "\x00"}).Draw(c.rt, "action")

@@ -29,7 +29,7 @@ func grant(agent string, call int, until int64, once bool) map[string]any {
 }
 
 // owned registers an agent of an owner, as an approver or not.
-func (r *rig) owned(id, owner string, approver bool) *testfed.Signer {
+func (r *rig) owned(id, owner string, approver bool) *testfed.Sender {
 	r.t.Helper()
 	a := r.fed.Agent(id, r.now)
 	r.want(pci.Success, r.fed.Operator("a", r.now).Sign("agent.register", map[string]any{"region": "a", "agent_id": id, "agent_type": "PAT",
@@ -38,7 +38,7 @@ func (r *rig) owned(id, owner string, approver bool) *testfed.Signer {
 }
 
 // discard is the agent's step into computing that wants an approval; "" names none.
-func discard(a *testfed.Signer, session, head, approval string) *pci.Envelope {
+func discard(a *testfed.Sender, session, head, approval string) *pci.Envelope {
 	more := []any{}
 	if approval != "" {
 		more = append(more, "approval", approval)
@@ -55,7 +55,7 @@ func TestWhoMayApprove(t *testing.T) {
 	operator.Sign("session.open", open("x"), "") // the count of its nonces is ahead of those used above
 	until := r.now + oneDay
 	for name, c := range map[string]struct {
-		by     *testfed.Signer
+		by     *testfed.Sender
 		data   map[string]any
 		code   pci.Code
 		reason string

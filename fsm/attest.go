@@ -34,25 +34,25 @@ const (
 	StatedLocks       Statement = "locks"
 )
 
-// Refusal is the reason why a command of attestation changed nothing, or "".
-type Refusal string
+// RefusalReason says why a command of attestation changed nothing, or is "".
+type RefusalReason string
 
 // The refusals.
 const (
-	RefusedUnfounded   Refusal = "unfounded"   // the region has no ledger yet
-	RefusedDocument    Refusal = "document"    // another version of the federation document is in force
-	RefusedOrigin      Refusal = "origin"      // the document has no such region, or the command is about this region
-	RefusedEvidence    Refusal = "evidence"    // the origin signed contradicting checkpoints, so it gets no votes
-	RefusedNote        Refusal = "note"        // the note is not a checkpoint that the origin signed
-	RefusedSmaller     Refusal = "smaller"     // the region is bound to a checkpoint with more entries
-	RefusedOther       Refusal = "other"       // the region is bound to another checkpoint of the same size
-	RefusedConsistency Refusal = "consistency" // the proof does not show that the checkpoint extends the one that the region is bound to
-	RefusedTime        Refusal = "time"        // log time goes back
-	RefusedSeal        Refusal = "seal"        // the region has no such seal, or the certificate is about another text
-	RefusedNoEvidence  Refusal = "no-evidence" // the evidence does not show contradicting checkpoints
-	RefusedLocks       Refusal = "locks"       // the region has not taken over the checkpoints that others are bound to
-	RefusedKeys        Refusal = "keys"        // this region needs new keys, see [View.NeedsKeys]
-	RefusedTaken       Refusal = "taken"       // the checkpoint does not extend one that the region took over
+	RefusedUnfounded   RefusalReason = "unfounded"   // the region has no ledger yet
+	RefusedDocument    RefusalReason = "document"    // another version of the federation document is in force
+	RefusedOrigin      RefusalReason = "origin"      // the document has no such region, or the command is about this region
+	RefusedEvidence    RefusalReason = "evidence"    // the origin signed contradicting checkpoints, so it gets no votes
+	RefusedNote        RefusalReason = "note"        // the note is not a checkpoint that the origin signed
+	RefusedSmaller     RefusalReason = "smaller"     // the region is bound to a checkpoint with more entries
+	RefusedOther       RefusalReason = "other"       // the region is bound to another checkpoint of the same size
+	RefusedConsistency RefusalReason = "consistency" // the proof does not show that the checkpoint extends the one that the region is bound to
+	RefusedTime        RefusalReason = "time"        // log time goes back
+	RefusedSeal        RefusalReason = "seal"        // the region has no such seal, or the certificate is about another text
+	RefusedNoEvidence  RefusalReason = "no-evidence" // the evidence does not show contradicting checkpoints
+	RefusedLocks       RefusalReason = "locks"       // the region has not taken over the checkpoints that others are bound to
+	RefusedKeys        RefusalReason = "keys"        // this region needs new keys, see [View.NeedsKeys]
+	RefusedTaken       RefusalReason = "taken"       // the checkpoint does not extend one that the region took over
 )
 
 // Attested is the result of a command of attestation.
@@ -61,7 +61,7 @@ type Attested struct {
 	Origin    string // the region that the command is about
 	Size      int64  // entries voted for, or certified
 	Number    int64  // of the certified seal
-	Refusal   Refusal
+	Refusal   RefusalReason
 	Repeated  bool // the command had been applied before, and changed nothing
 }
 
@@ -120,7 +120,7 @@ func saveVersioned(e encoding, t *store.Txn, key []byte, v any) error {
 }
 
 // vote binds the region to a checkpoint of another region, if it extends the checkpoints that the region is bound to.
-func (m *Machine) vote(c *voteCommand, res *Attested) (Refusal, error) {
+func (m *Machine) vote(c *voteCommand, res *Attested) (RefusalReason, error) {
 	res.Statement, res.Origin = StatedVote, c.Origin
 	origin, refusal, err := m.votedFor(c)
 	if err != nil || refusal != "" {
@@ -152,7 +152,7 @@ func (m *Machine) vote(c *voteCommand, res *Attested) (Refusal, error) {
 }
 
 // votedFor returns the region that a vote is for, or why this region cannot vote for it.
-func (m *Machine) votedFor(c *voteCommand) (*federation.Region, Refusal, error) {
+func (m *Machine) votedFor(c *voteCommand) (*federation.Region, RefusalReason, error) {
 	if m.doc == nil {
 		return nil, RefusedUnfounded, nil
 	}
@@ -177,7 +177,7 @@ func (m *Machine) votedFor(c *voteCommand) (*federation.Region, Refusal, error) 
 }
 
 // extends checks that a checkpoint extends the last one that the region voted for, or is the same one.
-func extends(lock *Lock, next *checkpoint.Checkpoint, c *voteCommand) (refusal Refusal, repeated bool) {
+func extends(lock *Lock, next *checkpoint.Checkpoint, c *voteCommand) (refusal RefusalReason, repeated bool) {
 	switch {
 	case len(lock.Notes) == 0 && len(c.Proof) > 0:
 		return RefusedConsistency, false
@@ -204,7 +204,7 @@ func extends(lock *Lock, next *checkpoint.Checkpoint, c *voteCommand) (refusal R
 func (l *Lock) empty() bool { return len(l.Notes) == 0 && len(l.Taken) == 0 }
 
 // certify records the certificate of one of this region's seals, which also covers the seals before it.
-func (m *Machine) certify(c *certifyCommand, res *Attested) (Refusal, error) {
+func (m *Machine) certify(c *certifyCommand, res *Attested) (RefusalReason, error) {
 	res.Statement, res.Number = StatedCertificate, c.Number
 	if m.doc == nil {
 		return RefusedUnfounded, nil
@@ -296,7 +296,7 @@ func (m *Machine) sealsWaiting() (bool, error) {
 }
 
 // recordEvidence records evidence that a region signed contradicting checkpoints.
-func (m *Machine) recordEvidence(c *evidenceCommand, res *Attested) (Refusal, error) {
+func (m *Machine) recordEvidence(c *evidenceCommand, res *Attested) (RefusalReason, error) {
 	res.Statement, res.Origin = StatedEvidence, c.Origin
 	if m.doc == nil {
 		return RefusedUnfounded, nil

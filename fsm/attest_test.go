@@ -82,7 +82,7 @@ func (o *origin) evidence(other *origin, m, n int64) []byte {
 	return b
 }
 
-func (r *rig) attest(data []byte, want fsm.Refusal) fsm.Attested {
+func (r *rig) attest(data []byte, want fsm.RefusalReason) fsm.Attested {
 	r.t.Helper()
 	res := r.apply(data).Attested
 	if res == nil || res.Refusal != want || res.Accepted() != (want == "") {
@@ -108,7 +108,7 @@ func TestVoteFollowsFromTheLock(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		data []byte
-		want fsm.Refusal
+		want fsm.RefusalReason
 	}{
 		{"extension", fsm.EncodeVote("b", 1, o.at(20), o.proof(10, 20)), ""},
 		{"no proof", fsm.EncodeVote("b", 1, o.at(20), nil), fsm.RefusedConsistency},
@@ -387,7 +387,7 @@ func TestFollowerKeepsCertificates(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		note []byte
-		want fsm.Refusal
+		want fsm.RefusalReason
 	}{"of a seal to come": {r.certificate(s1), fsm.RefusedSeal}, "garbage": {[]byte("x"), fsm.RefusedSeal}} {
 		if res, err := f.ApplyCertificate(c.note); err != nil || res.Refusal != c.want {
 			t.Fatalf("%s: %+v, %v", name, res, err)

@@ -59,7 +59,7 @@ func encodeAttest(kind uint8, payload any) []byte {
 }
 
 // applyAttest decodes the payload of a command of attestation, and applies it. An unknown payload gives an [ErrStop].
-func applyAttest[T any](m *Machine, payload []byte, apply func(*T, *Attested) (Refusal, error)) (*Attested, error) {
+func applyAttest[T any](m *Machine, payload []byte, apply func(*T, *Attested) (RefusalReason, error)) (*Attested, error) {
 	if len(payload) == 0 {
 		return nil, fmt.Errorf("%w: a command of attestation without content", ErrStop)
 	}

@@ -69,7 +69,7 @@ type applyBench struct {
 	fed    *testfed.Federation
 	m      *fsm.Machine
 	st     store.Store
-	agents []*testfed.Signer
+	agents []*testfed.Sender
 	index  uint64
 	proofs int
 	cpu    time.Duration

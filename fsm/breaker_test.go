@@ -19,7 +19,7 @@ import (
 
 // worker is an agent with a session of its own that succeeds and fails as it is told.
 type worker struct {
-	*testfed.Signer
+	*testfed.Sender
 	r    *rig
 	head string
 	next int
@@ -27,7 +27,7 @@ type worker struct {
 
 func (r *rig) worker(id string) *worker {
 	a := r.registered(id)
-	return &worker{Signer: a, r: r, head: r.walk(a, "of-"+id).Head}
+	return &worker{Sender: a, r: r, head: r.walk(a, "of-"+id).Head}
 }
 
 var round = []string{"active", "computing", "validated", "committed"}

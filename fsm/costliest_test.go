@@ -23,7 +23,7 @@ import (
 type worst struct {
 	name string
 	law  func(*federation.Document)
-	sign func(r *rig, a *testfed.Signer, id string) *pci.Envelope // for a session of that id, after what it needs
+	sign func(r *rig, a *testfed.Sender, id string) *pci.Envelope // for a session of that id, after what it needs
 	code pci.Code
 	// What Apply may take of the store at most, right after a start; 0: usualReads and usualBytes.
 	reads int
@@ -95,7 +95,7 @@ func crowded(id string) map[string]any {
 }
 
 // branched takes a crowded session to as many tips as it may have, less some, and returns them. Each has a budget.
-func branched(r *rig, a *testfed.Signer, id string, less int) []string {
+func branched(r *rig, a *testfed.Sender, id string, less int) []string {
 	head := r.want(pci.Success, a.Sign("session.open", crowded(id), "")).Head
 	for _, state := range []string{"active", "computing"} {
 		head = r.want(pci.Success, a.Sign("session.transition", to(id, state), head)).Head
@@ -108,8 +108,8 @@ func branched(r *rig, a *testfed.Signer, id string, less int) []string {
 }
 
 func costliest() []worst {
-	step := func(state string, more ...any) func(r *rig, a *testfed.Signer, id string) *pci.Envelope {
-		return func(r *rig, a *testfed.Signer, id string) *pci.Envelope {
+	step := func(state string, more ...any) func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
+		return func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
 			states := []string{}
 			if state == "computing" {
 				states = append(states, "active")
@@ -124,7 +124,7 @@ func costliest() []worst {
 	}
 	return []worst{
 		{name: "an ordinary step", sign: step("active")},
-		{name: "session.open", bytes: sessionBytes, sign: func(_ *rig, a *testfed.Signer, id string) *pci.Envelope {
+		{name: "session.open", bytes: sessionBytes, sign: func(_ *rig, a *testfed.Sender, id string) *pci.Envelope {
 			return a.Sign("session.open", crowded(id), "")
 		}},
 		{name: "longest text", sign: step("computing", "input", strings.Repeat("x y", 14<<10))},
@@ -134,10 +134,10 @@ func costliest() []worst {
 		{name: "most rules and effects", law: manyRules, sign: step("computing", "operation_type", "execute", "effects", manyEffects())},
 		{name: "most words", law: byWords, code: pci.RejectFateViolation,
 			sign: step("active", "intent", distinct(0x100), "operation", distinct(0x1000))},
-		{name: "session.branch", bytes: sessionBytes, sign: func(r *rig, a *testfed.Signer, id string) *pci.Envelope {
+		{name: "session.branch", bytes: sessionBytes, sign: func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
 			return a.Sign("session.branch", map[string]any{"session": id, "name": strings.Repeat("n", session.NameBytesMax)}, branched(r, a, id, 1)[0])
 		}},
-		{name: "session.merge", bytes: sessionBytes, sign: func(r *rig, a *testfed.Signer, id string) *pci.Envelope {
+		{name: "session.merge", bytes: sessionBytes, sign: func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
 			tips := branched(r, a, id, 0)
 			heads := make([]any, len(tips))
 			for i, h := range tips {
@@ -145,14 +145,14 @@ func costliest() []worst {
 			}
 			return a.Sign("session.merge", map[string]any{"session": id, "heads": heads}, tips[0])
 		}},
-		{name: "session.rollback", reads: 2*rollbackSteps + usualReads, bytes: sessionBytes, sign: func(r *rig, a *testfed.Signer, id string) *pci.Envelope {
+		{name: "session.rollback", reads: 2*rollbackSteps + usualReads, bytes: sessionBytes, sign: func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
 			path := []string{r.want(pci.Success, a.Sign("session.open", crowded(id), "")).Head}
 			for i := range rollbackSteps {
 				path = append(path, r.want(pci.Success, a.Sign("session.transition", to(id, []string{"active", "suspended", "resumed"}[i%3]), path[i])).Head)
 			}
 			return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": path[0], "reason": "r"}, path[len(path)-1])
 		}},
-		{name: "approval.grant", bytes: 14 << 10, sign: func(r *rig, a *testfed.Signer, id string) *pci.Envelope {
+		{name: "approval.grant", bytes: 14 << 10, sign: func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
 			approver := r.fed.Operator("a", r.now)
 			approver.AgentID = strings.Repeat("o", 256)
 			next := func(call int) *pci.Envelope {
@@ -163,7 +163,7 @@ func costliest() []worst {
 			}
 			return next(99)
 		}},
-		{name: "market.buy", reads: 2*market.LicencesMax + usualReads, law: testfed.Market, sign: func(r *rig, _ *testfed.Signer, id string) *pci.Envelope {
+		{name: "market.buy", reads: 2*market.LicencesMax + usualReads, law: testfed.Market, sign: func(r *rig, _ *testfed.Sender, id string) *pci.Envelope {
 			buyer, seller := r.trader("buyer-of-"+id), r.trader("seller-of-"+id)
 			r.want(pci.Success, seller.grant(1000*credit))
 			r.want(pci.Success, buyer.grant(1000*credit))
@@ -174,11 +174,11 @@ func costliest() []worst {
 			}
 			return buyer.buy(licence, 10*credit, credit)
 		}},
-		{name: "agent.register", sign: func(r *rig, _ *testfed.Signer, id string) *pci.Envelope {
+		{name: "agent.register", sign: func(r *rig, _ *testfed.Sender, id string) *pci.Envelope {
 			long := id + strings.Repeat("\"", 250-len(id))
 			return r.fed.Operator("a", r.now).Sign("agent.register", register(long, hexKey(id), long), "", fresh(id, 0))
 		}},
-		{name: "pattern.elevate", sign: func(_ *rig, a *testfed.Signer, _ string) *pci.Envelope {
+		{name: "pattern.elevate", sign: func(_ *rig, a *testfed.Sender, _ string) *pci.Envelope {
 			return a.Sign("pattern.elevate", elevated("name", strings.Repeat("n", pattern.NameBytesMax), "statement", strings.Repeat("\x01", pattern.StatementBytesMax)), "")
 		}},
 	}
@@ -200,7 +200,7 @@ func fresh(id string, n int) func(*pci.Draft) {
 }
 
 // prepared is a region with an agent that is about to send the costliest proof.
-func (w *worst) prepared(t testing.TB, st store.Store) (*rig, *testfed.Signer) {
+func (w *worst) prepared(t testing.TB, st store.Store) (*rig, *testfed.Sender) {
 	law := w.law
 	if law == nil {
 		law = testfed.DefaultRules

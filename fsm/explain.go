@@ -97,7 +97,7 @@ func explainRules(r *outcome.Ruling, reason, message string) string {
 }
 
 // explainVerdict lists the parts that lowered the FATE scores, and says which of them must improve.
-func explainVerdict(v *fate.Verdict) string {
+func explainVerdict(v *fate.Assessment) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "The FATE score is %.4f, but must be at least %.4g: fidelity %.3f, accountability %.3f, transparency %.3f, ethics %.3f; the weakest part is %v.",
 		v.Composite, v.Threshold, v.Scores.Fidelity, v.Scores.Accountability, v.Scores.Transparency, v.Scores.Ethics, v.Weakest)

@@ -96,8 +96,8 @@ var goldenRulings = []string{"fate-rule-denies", "effects-missing", "approval-un
 type golden struct {
 	r        *rig
 	rng      *rand.Rand
-	agents   []*testfed.Signer // two that flood, two that make mistakes, the others seldom do
-	operator *testfed.Signer
+	agents   []*testfed.Sender // two that flood, two that make mistakes, the others seldom do
+	operator *testfed.Sender
 	market   bool                   // the region has one
 	tips     map[string][]goldenTip // by session: heads that a proof was told of, stale ones among them
 	opened   int
@@ -315,7 +315,7 @@ func (g *golden) proof() *pci.Envelope {
 }
 
 // trade is a step in the market, of an agent for its owner or of the operator for the treasury.
-func (g *golden) trade(a *testfed.Signer, change func(*pci.Draft)) *pci.Envelope {
+func (g *golden) trade(a *testfed.Sender, change func(*pci.Draft)) *pci.Envelope {
 	price := int64(market.Credit)*int64(5+g.dice(10)) + int64(g.dice(1000))
 	if g.careless || g.dice(12) == 0 {
 		price = pick(g, []int64{market.Credit - 1, market.Credit, 40 * market.Credit, 400 * market.Credit})
@@ -339,7 +339,7 @@ func (g *golden) trade(a *testfed.Signer, change func(*pci.Draft)) *pci.Envelope
 	}
 }
 
-func (g *golden) open(a *testfed.Signer, change func(*pci.Draft)) *pci.Envelope {
+func (g *golden) open(a *testfed.Sender, change func(*pci.Draft)) *pci.Envelope {
 	var others []string
 	for _, o := range g.agents {
 		if o != a && g.dice(16) > 0 {

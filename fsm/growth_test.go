@@ -70,7 +70,7 @@ func (m *metered) cost(of func()) cost {
 type growing struct {
 	*rig
 	st     *metered
-	agents []*testfed.Signer
+	agents []*testfed.Sender
 	opened int
 }
 

@@ -127,7 +127,7 @@ func EncodeTakeLocks(document int64, notes [][]byte) []byte {
 
 // takeLocks applies the command of [EncodeTakeLocks]. It ignores checkpoints that their origin did not sign, so a lying
 // region cannot bind this one to a ledger that does not exist.
-func (m *Machine) takeLocks(c *locksCommand, res *Attested) (Refusal, error) {
+func (m *Machine) takeLocks(c *locksCommand, res *Attested) (RefusalReason, error) {
 	res.Statement = StatedLocks
 	if m.doc == nil || c.Document != m.head.Document {
 		return RefusedDocument, nil

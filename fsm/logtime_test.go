@@ -13,7 +13,7 @@ import (
 const oneHour = 60 * minute
 
 // setClocks sets every clock, that of the region and those of the agents.
-func (r *rig) setClocks(millis int64, agents ...*testfed.Signer) {
+func (r *rig) setClocks(millis int64, agents ...*testfed.Sender) {
 	r.now = millis
 	for _, a := range agents {
 		a.NowMillis = millis

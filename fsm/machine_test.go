@@ -102,7 +102,7 @@ func (r *rig) view() *fsm.View {
 func (r *rig) size() int64 { return r.m.Size() }
 
 // registered gives an agent that the operator has registered.
-func (r *rig) registered(id string) *testfed.Signer {
+func (r *rig) registered(id string) *testfed.Sender {
 	r.t.Helper()
 	a := r.fed.Agent(id, r.now)
 	r.want(pci.Success, r.fed.Operator("a", r.now).Sign("agent.register", map[string]any{"region": "a", "agent_id": id,

@@ -94,8 +94,8 @@ func (n *names) extend(r store.Reader, size int64) error {
 func (n *names) addRow(index int64, r *row) {
 	blocks := *n.blocks.Load()
 	if block, words, _ := placeOf(index / namedEvery); block == len(blocks) {
-		grown := append(blocks[:block:block], &nameBlock{words, make([]atomic.Uint64, nameRows*words), make([]byte, 64*words*int64(nameKinds)*namedEvery)})
-		n.blocks.Store(&grown)
+		blocks = append(blocks[:block:block], &nameBlock{words, make([]atomic.Uint64, nameRows*words), make([]byte, 64*words*int64(nameKinds)*namedEvery)})
+		n.blocks.Store(new(blocks))
 	}
 	if r.proof {
 		n.add(index, entryName{nameDigest, r.digest})

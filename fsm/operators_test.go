@@ -29,8 +29,8 @@ func TestSeveralOperators(t *testing.T) {
 	bob, eve, recovery := testfed.Key("a-bob"), testfed.Key("a-eve"), testfed.Key("a-recovery")
 	remove := map[string]any{"region": "a", "op": fsm.VoterRemove, "node": federation.Key(r.fed.Nodes["a"][2].Public()).String()}
 	other := map[string]any{"region": "a", "op": fsm.VoterRemove, "node": federation.Key(r.fed.Nodes["a"][1].Public()).String()}
-	signers := map[*pci.PrivateKey]*testfed.Signer{}
-	by := func(key *pci.PrivateKey) *testfed.Signer {
+	signers := map[*pci.PrivateKey]*testfed.Sender{}
+	by := func(key *pci.PrivateKey) *testfed.Sender {
 		if signers[key] == nil {
 			signers[key] = r.fed.Operator("a", r.now)
 			signers[key].Key = key
@@ -104,7 +104,7 @@ func TestNewestApprovalCounts(t *testing.T) {
 	r := newRig(t, testfed.New(4, 1, testfed.TwoOperators))
 	doc := r.fed.Document
 	first, second := r.fed.Next(testfed.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
-	signers := map[string]*testfed.Signer{}
+	signers := map[string]*testfed.Sender{}
 	for _, name := range []string{"a-bob", "a-eve", "a-operator"} {
 		signers[name] = r.fed.Operator("a", r.now)
 		signers[name].Key = testfed.Key(name)

@@ -28,7 +28,7 @@ func law(yaml string) *testfed.Federation {
 }
 
 // walk opens a session and takes it through states.
-func (r *rig) walk(a *testfed.Signer, id string, states ...string) fsm.Receipt {
+func (r *rig) walk(a *testfed.Sender, id string, states ...string) fsm.Receipt {
 	r.t.Helper()
 	rec := r.want(pci.Success, a.Sign("session.open", open(id), ""))
 	for _, s := range states {

@@ -14,7 +14,7 @@ import (
 )
 
 // fill sends proofs of an agent until one makes no entry, and returns how many did, their bytes and the receipt of the last one.
-func (r *rig) fill(a *testfed.Signer, most int) (entries, bytes int, last fsm.Receipt) {
+func (r *rig) fill(a *testfed.Sender, most int) (entries, bytes int, last fsm.Receipt) {
 	r.t.Helper()
 	a.NowMillis = r.now
 	for range most {

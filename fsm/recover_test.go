@@ -145,7 +145,7 @@ func TestRegionNeedsNewKeys(t *testing.T) {
 func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	r := newRig(t, testfed.New(4, 3))
 	alice := r.registered("alice")
-	vote := func(want fsm.Refusal) {
+	vote := func(want fsm.RefusalReason) {
 		t.Helper()
 		o := newOrigin(t, r.fed, 40, 40, "")
 		r.attest(fsm.EncodeVote("b", r.fed.Document.Version, o.at(20), nil), want)

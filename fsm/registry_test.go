@@ -19,7 +19,7 @@ import (
 
 // operator signs with a nonce for each call, whatever the rig did before.
 type operator struct {
-	*testfed.Signer
+	*testfed.Sender
 	r *rig
 }
 
@@ -173,7 +173,7 @@ func TestDataOfEveryAction(t *testing.T) {
 		signer := a
 		stateHash := head
 		if strings.HasPrefix(action, "agent.") || action == "region.voter" {
-			signer, stateHash = op.Signer, ""
+			signer, stateHash = op.Sender, ""
 		}
 		try := func(what string, d map[string]any, schema bool) {
 			t.Helper()
@@ -236,7 +236,7 @@ func FuzzParseEntry(f *testing.F) {
 	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: 7, TimeMillis: start, Envelope: fed.Agent("x", start).Sign("session.open", open("s"), "")}
 	f.Add(e.AppendCanonical(nil))
 	e.Outcome.Proof = outcome.Proof{Code: pci.RejectFateViolation, Reason: "fate-below-min", Details: outcome.Details{Session: "s", NTU: &ntu.State{Belief: 0.5, Entropy: 1, Potential: 0},
-		Fate:   &fate.Verdict{Composite: 0.5, Threshold: 0.95, Gaps: []fate.Gap{{Part: fate.PartIntent, Required: true, Words: []string{"naïve", "😀"}}, {Part: fate.PartSNR, Least: 0.95}}},
+		Fate:   &fate.Assessment{Composite: 0.5, Threshold: 0.95, Gaps: []fate.Gap{{Part: fate.PartIntent, Required: true, Words: []string{"naïve", "😀"}}, {Part: fate.PartSNR, Least: 0.95}}},
 		Ruling: &outcome.Ruling{Rule: "r", Decision: effect.Ask, Effect: effect.Effect{Does: "delete", What: "files", Where: "home", Lost: true, Label: "l"}, Approval: outcome.ApprovalSigned, Approver: "öp"},
 		Budget: &outcome.Budget{Task: budget.Plan, Tier: budget.Macro, Allocated: &budget.Allocation{Complexity: 0.75, ExtendedThinking: true}, Over: &outcome.BudgetOver{Part: "tokens", Asked: 2, Left: 1}},
 		Agent:  &outcome.Standing{Outcomes: 3, MeasuredSNR: 0.9, ClaimMax: 1, EnoughFrom: outcome.Time(start), Reputation: 0.7, Breaker: outcome.Probation, Until: outcome.Time(start)}}}

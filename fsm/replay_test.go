@@ -28,7 +28,7 @@ func quiet(string, int64, int64) {}
 // and proofs that every gate refuses.
 type workload struct {
 	r      *rig
-	agents []*testfed.Signer
+	agents []*testfed.Sender
 	heads  map[string][]string // tips that some step made, stale ones among them
 	states map[string]string   // of heads
 	codes  map[pci.Code]int

@@ -74,7 +74,7 @@ type StepVerdict struct {
 	Ruling  *outcome.Ruling // nil if no rule matched
 	Reason  string          // why the rules refuse the transition; "" if they allow it
 	Message string          // Reason as a sentence
-	Scores  fate.Verdict    // of the gate FATE
+	Scores  fate.Assessment // of the gate FATE
 }
 
 // JudgeStep judges payload.data of a session.transition as the state machine does, but without its state. approved says

@@ -79,22 +79,22 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 // An agent whose commands fail, or are denied, does honest work. It must not be locked out.
 func TestFailuresAndDenialsLockNobodyOut(t *testing.T) {
 	const calls = 100 // in a minute, which is more than the refusals that another agent may have
-	for name, next := range map[string]func(r *rig, a *testfed.Signer, head string) string{
-		"failed": func(r *rig, a *testfed.Signer, head string) string {
+	for name, next := range map[string]func(r *rig, a *testfed.Sender, head string) string{
+		"failed": func(r *rig, a *testfed.Sender, head string) string {
 			for _, state := range []string{"computing", "failed", "recovered", "active"} {
 				head = r.want(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
 			}
 			return head
 		},
-		"denied": func(r *rig, a *testfed.Signer, head string) string {
+		"denied": func(r *rig, a *testfed.Sender, head string) string {
 			r.want(pci.RejectFateViolation, a.Sign("session.transition", computing("s", []effect.Effect{deletesHome}), head))
 			return head
 		},
-		"not approved": func(r *rig, a *testfed.Signer, head string) string {
+		"not approved": func(r *rig, a *testfed.Sender, head string) string {
 			r.want(pci.RejectFateViolation, a.Sign("session.transition", computing("s", []effect.Effect{discardsEdits}, "approval", strings.Repeat("ab", 32)), head))
 			return head
 		},
-		"without effects": func(r *rig, a *testfed.Signer, head string) string {
+		"without effects": func(r *rig, a *testfed.Sender, head string) string {
 			r.want(pci.RejectFateViolation, a.Sign("session.transition", without(to("s", "computing"), "effects"), head))
 			return head
 		},

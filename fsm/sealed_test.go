@@ -79,7 +79,7 @@ func (s *countedSnapshot) Close() error {
 }
 
 // step moves session s and seals; it gives the seal and the head that it sealed.
-func (r *rig) step(a *testfed.Signer, head string, state string) (*fsm.Seal, string) {
+func (r *rig) step(a *testfed.Sender, head string, state string) (*fsm.Seal, string) {
 	r.t.Helper()
 	head = r.want(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
 	return r.apply(fsm.EncodeSeal()).Seal, head

@@ -29,8 +29,8 @@ const (
 // trader is a registered agent that has an owner of its own, and the operator of its region.
 type trader struct {
 	r        *rig
-	agent    *testfed.Signer
-	operator *testfed.Signer
+	agent    *testfed.Sender
+	operator *testfed.Sender
 }
 
 func (r *rig) trader(id string) *trader {

@@ -70,7 +70,7 @@ type marketBench struct {
 	m      *fsm.Machine
 	index  uint64
 	now    int64
-	agents []*testfed.Signer
+	agents []*testfed.Sender
 }
 
 func (m *marketBench) open() {

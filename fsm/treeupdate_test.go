@@ -47,7 +47,7 @@ func TestManyChangesAtOnce(t *testing.T) {
 		}
 	}
 	operator := fed.Operator("a", rare.now)
-	var known []*testfed.Signer
+	var known []*testfed.Sender
 	var register, opened []*pci.Envelope
 	for i := range agents {
 		known = append(known, fed.Agent(fmt.Sprintf("agent-%d", i), rare.now))

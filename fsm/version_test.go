@@ -33,7 +33,7 @@ func (r *rig) restart(rules []fsm.Rules) {
 }
 
 // branched is a session with one branch, which the present version takes.
-func (r *rig) branched(a *testfed.Signer, session string) (branch *pci.Envelope) {
+func (r *rig) branched(a *testfed.Sender, session string) (branch *pci.Envelope) {
 	r.t.Helper()
 	head := r.want(pci.Success, a.Sign("session.open", open(session), "")).Head
 	return a.Sign("session.branch", map[string]any{"session": session, "name": "b"}, head)

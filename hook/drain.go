@@ -176,7 +176,7 @@ func (d *drainer) prepare(ctx context.Context, i *Item, st *sessionState) (err e
 	if err != nil {
 		return d.giveUp(i, err)
 	}
-	proof, err := client.Complete(p, client.Signer{Key: key, AgentID: i.Agent, Texts: client.TextsPlain},
+	proof, err := client.Complete(p, client.Sender{Key: key, AgentID: i.Agent, Texts: client.TextsPlain},
 		client.Context{PolicyHash: d.policy.Hash, Region: d.policy.Region})
 	if err != nil {
 		return d.giveUp(i, err)

@@ -51,7 +51,7 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := c.OpenSession(t.Context(), "s1", client.Signer{Key: key, AgentID: "ada.builder"})
+	r, err := c.OpenSession(t.Context(), "s1", client.Sender{Key: key, AgentID: "ada.builder"})
 	if err != nil {
 		t.Fatal(err)
 	}

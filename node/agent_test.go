@@ -51,7 +51,7 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	commit := func(session string) {
 		t.Helper()
 		began := time.Now()
-		if _, err := c.OpenSession(t.Context(), session, client.Signer{Key: testfed.Key("builder")}); err != nil {
+		if _, err := c.OpenSession(t.Context(), session, client.Sender{Key: testfed.Key("builder")}); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); took > 2*time.Second {

@@ -22,13 +22,13 @@ type backend struct{ n *Node }
 
 var _ api.Backend = backend{}
 
-func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.Outcome, error) {
+func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, error) {
 	outcomes, err := b.n.Submit(withSource(ctx), raw)
 	if err != nil {
 		return nil, apiError(err)
 	}
 	b.n.traces.await(ctx, outcomes)
-	shown := make([]api.Outcome, len(outcomes))
+	shown := make([]api.ProofResult, len(outcomes))
 	for i := range outcomes {
 		shown[i] = b.outcome(&outcomes[i])
 	}
@@ -36,15 +36,15 @@ func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.Outcome, error
 }
 
 // outcome converts an outcome. A repeated receipt may be attested by now.
-func (b backend) outcome(o *submit.Outcome) api.Outcome {
+func (b backend) outcome(o *submit.Decided) api.ProofResult {
 	if o.Reject != nil {
-		return api.Outcome{Err: o.Reject}
+		return api.ProofResult{Err: o.Reject}
 	}
 	attested := int64(0)
 	if o.Receipt.Repeated {
 		attested, _ = fsm.Query(b.n.state, (*fsm.View).AttestedSize) // if it cannot be read, "committed" is true too
 	}
-	return api.Outcome{Receipt: o.Receipt.Public(attested)}
+	return api.ProofResult{Receipt: o.Receipt.Public(attested)}
 }
 
 func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*client.Receipt, error) {

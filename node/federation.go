@@ -40,7 +40,7 @@ func (a *alarms) raise(of attest.Alarm) {
 }
 
 // all returns the stored alarms and those that are true now.
-func (a *alarms) all(st *attest.Status) []client.AlarmEvent {
+func (a *alarms) all(st *attest.MachineStatus) []client.AlarmEvent {
 	a.mu.Lock()
 	list := slices.Clone(a.list)
 	a.mu.Unlock()
@@ -85,8 +85,8 @@ func (b backend) Outlook(context.Context) (*client.Outlook, error) {
 }
 
 // status returns what the table knows about the other regions, and about the own one if there is evidence against it.
-func (a *certificateTable) status(doc *federation.Document, own string) attest.Status {
-	st := attest.Status{NeededEach: federation.Quorum(len(doc.Regions)) - 1}
+func (a *certificateTable) status(doc *federation.Document, own string) attest.MachineStatus {
+	st := attest.MachineStatus{NeededEach: federation.Quorum(len(doc.Regions)) - 1}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, r := range doc.Regions {

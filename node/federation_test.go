@@ -22,7 +22,7 @@ func TestAlarms(t *testing.T) {
 	a.raise(attest.Alarm{Kind: attest.AlarmForked, Region: "r9", Detail: "second"})
 	a.raise(attest.Alarm{Kind: attest.AlarmRefused, Region: "r9"}) // read from the status, while it holds
 	a.raise(attest.Alarm{Kind: attest.AlarmCertificate, Region: "r9", Detail: "two"})
-	list := a.all(&attest.Status{Regions: []attest.RegionStatus{
+	list := a.all(&attest.MachineStatus{Regions: []attest.RegionStatus{
 		{Region: "b", Refuses: "diverged: entry 3"}, {Region: "c", Refused: "time", Diverged: "time: goes back"}, {Region: "d", Evidence: true}, {Region: "e"}}})
 	if len(list) != alarmsMax+4 {
 		t.Fatalf("%d alarms", len(list))

@@ -76,7 +76,7 @@ func TestKeptHomes(t *testing.T) {
 type keeper struct {
 	t     *testing.T
 	n     *Node
-	agent *testfed.Signer
+	agent *testfed.Sender
 }
 
 func (k *keeper) sign(action string, data map[string]any, head string) *pci.Envelope {
@@ -212,7 +212,7 @@ func openKept(t *testing.T, archive string) {
 	}
 
 	n := startKept(t, home)
-	k := &keeper{t: t, n: n, agent: &testfed.Signer{Key: key, AgentID: facts.AgentID, AgentType: pci.AgentPAT,
+	k := &keeper{t: t, n: n, agent: &testfed.Sender{Key: key, AgentID: facts.AgentID, AgentType: pci.AgentPAT,
 		PolicyHash: n.home.Document.Constitution.PolicyHash()}}
 	for i, p := range facts.Proofs {
 		outcomes, err := n.Submit(t.Context(), [][]byte{p})

@@ -87,13 +87,13 @@ func (t ntuTimer) measure() {
 }
 
 func (n *Node) raftGauges(s *instrument.Set) {
-	gauge := func(name, help string, f func(region.Status) float64) {
+	gauge := func(name, help string, f func(region.ReplicaStatus) float64) {
 		s.GaugeFunc(name, help, func() float64 { return f(n.RaftStatus()) })
 	}
-	gauge("raft_term", "Raft term.", func(s region.Status) float64 { return float64(s.Term) })
-	gauge("raft_commit_index", "Raft commit index.", func(s region.Status) float64 { return float64(s.CommitIndex) })
-	gauge("raft_applied_index", "Raft index applied by the state machine.", func(s region.Status) float64 { return float64(s.AppliedIndex) })
-	gauge("raft_last_contact_seconds", "Time since the last message from the leader; 0 on the leader and on members.", func(s region.Status) float64 {
+	gauge("raft_term", "Raft term.", func(s region.ReplicaStatus) float64 { return float64(s.Term) })
+	gauge("raft_commit_index", "Raft commit index.", func(s region.ReplicaStatus) float64 { return float64(s.CommitIndex) })
+	gauge("raft_applied_index", "Raft index applied by the state machine.", func(s region.ReplicaStatus) float64 { return float64(s.AppliedIndex) })
+	gauge("raft_last_contact_seconds", "Time since the last message from the leader; 0 on the leader and on members.", func(s region.ReplicaStatus) float64 {
 		if s.LastContact.IsZero() {
 			return 0
 		}

@@ -277,15 +277,15 @@ func (n *Node) ReadCopy(origin string, fn func(*fsm.View) error) error {
 }
 
 // RaftStatus returns the status of the node's Raft. On a member it only has the number of entries.
-func (n *Node) RaftStatus() region.Status {
+func (n *Node) RaftStatus() region.ReplicaStatus {
 	if r := n.region.Load(); r != nil {
 		return r.Status()
 	}
-	return region.Status{Entries: n.feed.Size()}
+	return region.ReplicaStatus{Entries: n.feed.Size()}
 }
 
 // AttestStatus returns the status of attestation. On a member, it only has the certificates and evidence that arrived by gossip.
-func (n *Node) AttestStatus() attest.Status {
+func (n *Node) AttestStatus() attest.MachineStatus {
 	if d := n.attest.Load(); d != nil {
 		return d.Status()
 	}

@@ -340,7 +340,7 @@ func (r *Recovery) updateReport() error {
 //
 // If the federation has only one region, the entry also begins its next generation, with new keys. Otherwise, the region signs nothing
 // until the other regions adopt the document of [Home.Readmission].
-func (r *Recovery) Commit(ctx context.Context, operator client.Signer, cosigners ...pci.Signer) error {
+func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners ...pci.Signer) error {
 	r.cosigners = cosigners
 	var next *federation.Document // nil if the other regions choose it
 	if r.Report.Generation > 0 {
@@ -447,7 +447,7 @@ func newKey(path string) (pci.Signer, error) {
 
 // begin appends the entry with which the region continues, and returns the index of its command. If due entries are
 // appended first, it tries again, because the entry names the previous ones.
-func (r *Recovery) begin(next *federation.Document, operator client.Signer) (applied uint64, err error) {
+func (r *Recovery) begin(next *federation.Document, operator client.Sender) (applied uint64, err error) {
 	survivor := federation.Key(r.home.NodeKey.Public())
 	var last fsm.Receipt
 	for range recoveryTriesMax {
@@ -478,7 +478,7 @@ func (r *Recovery) begin(next *federation.Document, operator client.Signer) (app
 }
 
 // takePlace makes a member a voter in place of a lost one.
-func (r *Recovery) takePlace(survivor federation.Key, operator client.Signer) error {
+func (r *Recovery) takePlace(survivor federation.Key, operator client.Sender) error {
 	if r.replaces == (federation.Key{}) {
 		return nil
 	}
@@ -498,7 +498,7 @@ func (r *Recovery) takePlace(survivor federation.Key, operator client.Signer) er
 }
 
 // sign returns the canonical form of an operator's proof.
-func (r *Recovery) sign(operator client.Signer, action string, data map[string]any) ([]byte, error) {
+func (r *Recovery) sign(operator client.Sender, action string, data map[string]any) ([]byte, error) {
 	if len(r.cosigners) > 0 {
 		signed := &federation.Cosigners{AtMillis: time.Now().UnixMilli()}
 		if err := r.machine.InForce().Cosign(r.home.Identity.Region, action, data, signed, r.cosigners...); err != nil {

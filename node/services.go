@@ -66,7 +66,7 @@ func closeIfSet[T any, P interface {
 }
 
 // Submit submits signed proofs to the region.
-func (n *Node) Submit(ctx context.Context, raw [][]byte) ([]submit.Outcome, error) {
+func (n *Node) Submit(ctx context.Context, raw [][]byte) ([]submit.Decided, error) {
 	if err := n.Failure(); err != nil {
 		return nil, errors.Join(region.ErrFailed, err)
 	}
@@ -74,9 +74,9 @@ func (n *Node) Submit(ctx context.Context, raw [][]byte) ([]submit.Outcome, erro
 }
 
 // Adopt submits the proof by which an operator adopts a federation document, and the document in canonical form.
-func (n *Node) Adopt(ctx context.Context, raw, document []byte) (submit.Outcome, error) {
+func (n *Node) Adopt(ctx context.Context, raw, document []byte) (submit.Decided, error) {
 	if err := n.Failure(); err != nil {
-		return submit.Outcome{}, errors.Join(region.ErrFailed, err)
+		return submit.Decided{}, errors.Join(region.ErrFailed, err)
 	}
 	return n.queue.Adopt(ctx, raw, document)
 }

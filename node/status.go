@@ -115,7 +115,7 @@ func (n *Node) limitedAgents() (limited []fsm.Limited, err error) {
 
 // voterStatus lists the nodes in Raft's configuration, and then the voters that have not joined it yet, so that an operator can
 // replace one that never does. The leader adds why a change is not done.
-func (n *Node) voterStatus(names nodeNames, st region.Status, removed bool) []client.VoterStatus {
+func (n *Node) voterStatus(names nodeNames, st region.ReplicaStatus, removed bool) []client.VoterStatus {
 	list := []client.VoterStatus{}
 	for _, srv := range st.Servers {
 		if removed && string(srv.ID) == n.host.ID().String() {

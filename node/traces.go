@@ -60,7 +60,7 @@ func (n *Node) startTraces() error {
 }
 
 // await makes the traces of these proofs continue until their seal and certificate. It does not block.
-func (t *traces) await(ctx context.Context, outcomes []submit.Outcome) {
+func (t *traces) await(ctx context.Context, outcomes []submit.Decided) {
 	if t == nil {
 		return
 	}

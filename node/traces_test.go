@@ -15,8 +15,8 @@ import (
 func TestTracedProofsEnd(t *testing.T) {
 	parent := trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
 	ctx := trace.With(t.Context(), parent)
-	entry := func(index int64) submit.Outcome {
-		return submit.Outcome{Receipt: fsm.Receipt{HasEntry: true, Index: index}}
+	entry := func(index int64) submit.Decided {
+		return submit.Decided{Receipt: fsm.Receipt{HasEntry: true, Index: index}}
 	}
 	size := func(n int64) func() int64 { return func() int64 { return n } }
 	steps := func(tr *traces) string {
@@ -27,12 +27,12 @@ func TestTracedProofsEnd(t *testing.T) {
 		return strings.Join(names, ", ")
 	}
 	tr := newTraces()
-	tr.await(t.Context(), []submit.Outcome{entry(1)})                                  // not traced
-	tr.await(ctx, []submit.Outcome{{Reject: &pci.Reject{}}, {Receipt: fsm.Receipt{}}}) // without an entry
+	tr.await(t.Context(), []submit.Decided{entry(1)})                                  // not traced
+	tr.await(ctx, []submit.Decided{{Reject: &pci.Reject{}}, {Receipt: fsm.Receipt{}}}) // without an entry
 	if tr.look(time.Now(), size(9), size(9)) || steps(tr) != "" {
 		t.Error("something is awaited")
 	}
-	tr.await(ctx, []submit.Outcome{entry(4), entry(5)})
+	tr.await(ctx, []submit.Decided{entry(4), entry(5)})
 	for _, c := range []struct {
 		after             time.Duration
 		sealed, certified int64
@@ -50,16 +50,16 @@ func TestTracedProofsEnd(t *testing.T) {
 			t.Errorf("%+v: the steps are %q", c, got)
 		}
 	}
-	tr.await(ctx, []submit.Outcome{entry(8)})
+	tr.await(ctx, []submit.Decided{entry(8)})
 	if more := tr.look(time.Now().Add(tracedWithin+time.Second), size(7), size(7)); more || steps(tr) != "sealnot done within 10m0s" {
 		t.Error("a proof without a certificate is awaited for ever")
 	}
 	for range tracedMax + 1 {
-		tr.await(ctx, []submit.Outcome{entry(9)})
+		tr.await(ctx, []submit.Decided{entry(9)})
 	}
 	if len(tr.waiting) != tracedMax || tr.record.Dropped.Load() != 1 {
 		t.Errorf("%d proofs are awaited, and %v were dropped", len(tr.waiting), tr.record.Dropped.Load())
 	}
 	var off *traces
-	off.await(ctx, []submit.Outcome{entry(1)})
+	off.await(ctx, []submit.Decided{entry(1)})
 }

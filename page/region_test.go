@@ -137,7 +137,7 @@ func TestProofOfACall(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	session, err := c.OpenSession(t.Context(), "s1", client.Signer{Key: key, AgentID: "ada.builder"})
+	session, err := c.OpenSession(t.Context(), "s1", client.Sender{Key: key, AgentID: "ada.builder"})
 	if err != nil {
 		t.Fatal(err)
 	}

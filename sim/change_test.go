@@ -45,7 +45,7 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 			continue
 		}
 		var proof *pci.Envelope
-		w.byOperator(region, func(operator *testfed.Signer) {
+		w.byOperator(region, func(operator *testfed.Sender) {
 			operator.PolicyHash = w.Fed.Document.Constitution.PolicyHash()
 			proof = operator.Sign(fsm.ActionFederationApprove, map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", digest)}, "")
 		})

@@ -30,7 +30,7 @@ const (
 type sharedSessions struct {
 	world  *World
 	region string
-	agents []*testfed.Signer
+	agents []*testfed.Sender
 	busy   time.Duration // of each clientCycle
 
 	mu       sync.Mutex

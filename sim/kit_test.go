@@ -7,10 +7,10 @@ import (
 )
 
 // Attestation returns the attestation status of a running voter.
-func (n *Node) Attestation() attest.Status {
+func (n *Node) Attestation() attest.MachineStatus {
 	up := n.Running()
 	if up == nil {
-		return attest.Status{}
+		return attest.MachineStatus{}
 	}
 	return up.AttestStatus()
 }

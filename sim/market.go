@@ -41,7 +41,7 @@ type trade struct {
 }
 
 type regionTrade struct {
-	owners []*testfed.Signer
+	owners []*testfed.Sender
 	steps  int
 }
 
@@ -66,7 +66,7 @@ func (t *trade) next(region string) (proof *pci.Envelope) {
 		return t.world.register(region, owner)
 	case step < 2*traders:
 		to := step - traders
-		t.world.byOperator(region, func(operator *testfed.Signer) {
+		t.world.byOperator(region, func(operator *testfed.Sender) {
 			proof = operator.Sign(fsm.ActionMarketPay, map[string]any{"region": region, "to": "owner-of-" + p.owners[to].AgentID, "amount_micro": int64(grantMin) << to}, "")
 		})
 		return proof

@@ -36,24 +36,24 @@ func (w *World) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
 }
 
 // open submits a proof that opens a session.
-func (w *World) open(ctx context.Context, n *Node, session string, change ...func(*pci.Draft)) (submit.Outcome, error) {
+func (w *World) open(ctx context.Context, n *Node, session string, change ...func(*pci.Draft)) (submit.Decided, error) {
 	return n.submit(ctx, w.opening(n.Region, session, change...))
 }
 
-func (n *Node) submit(ctx context.Context, proof []byte) (submit.Outcome, error) {
+func (n *Node) submit(ctx context.Context, proof []byte) (submit.Decided, error) {
 	up := n.Running()
 	if up == nil {
-		return submit.Outcome{}, errNotRunning
+		return submit.Decided{}, errNotRunning
 	}
 	outcomes, err := up.Submit(ctx, [][]byte{proof})
 	if err != nil {
-		return submit.Outcome{}, err
+		return submit.Decided{}, err
 	}
 	return outcomes[0], nil
 }
 
 // refusal returns an error unless the proof was accepted.
-func refusal(o submit.Outcome, err error) error {
+func refusal(o submit.Decided, err error) error {
 	switch {
 	case err != nil:
 		return err
@@ -66,7 +66,7 @@ func refusal(o submit.Outcome, err error) error {
 }
 
 // agent returns the agent that signs a region's proofs.
-func (w *World) agent(region string) *testfed.Signer {
+func (w *World) agent(region string) *testfed.Sender {
 	agent := w.agents[region]
 	if agent == nil {
 		agent = w.Fed.Agent("agent-of-"+region, 0)
@@ -92,13 +92,13 @@ func (w *World) registerAgents(ctx context.Context) error {
 func (w *World) openRegistration() bool { return w.Fed.Document.Constitution.Limits.OpenRegistration }
 
 // register signs the operator's proof that registers an agent.
-func (w *World) register(region string, agent *testfed.Signer) (proof *pci.Envelope) {
-	w.byOperator(region, func(operator *testfed.Signer) { proof = operator.Register(region, agent) })
+func (w *World) register(region string, agent *testfed.Sender) (proof *pci.Envelope) {
+	w.byOperator(region, func(operator *testfed.Sender) { proof = operator.Register(region, agent) })
 	return proof
 }
 
 // byOperator calls sign with a region's operator. It allows one call at a time, because every proof needs a new nonce.
-func (w *World) byOperator(region string, sign func(*testfed.Signer)) {
+func (w *World) byOperator(region string, sign func(*testfed.Sender)) {
 	w.operatorsMu.Lock()
 	defer w.operatorsMu.Unlock()
 	operator := w.operators[region]

@@ -79,7 +79,7 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 	})
 }
 
-func (k *work) answered(n *Node, submitted time.Time, outcomes []submit.Outcome, err error) {
+func (k *work) answered(n *Node, submitted time.Time, outcomes []submit.Decided, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.open--

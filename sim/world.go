@@ -34,7 +34,7 @@ type World struct {
 	names   []string                   // of the regions, in the order of the document
 	regions map[string][]*Node         // voters first
 	byID    sync.Map                   // peer.ID to *Node; regions can join while the others run
-	agents  map[string]*testfed.Signer // by region
+	agents  map[string]*testfed.Sender // by region
 	proofs  int
 	leapt   atomic.Int64 // nanoseconds by which all wall clocks have leapt forward
 
@@ -45,7 +45,7 @@ type World struct {
 	documents   map[int64]*federation.Document // every version
 
 	operatorsMu sync.Mutex
-	operators   map[string]*testfed.Signer // by region
+	operators   map[string]*testfed.Sender // by region
 }
 
 // New creates a world and starts its nodes. When it returns, every region is founded and every node is ready.
@@ -55,7 +55,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 		return nil, err
 	}
 	w = &World{cfg: cfg, memo: newMemo(), metrics: prometheus.NewRegistry(), regions: make(map[string][]*Node),
-		agents: make(map[string]*testfed.Signer), operators: make(map[string]*testfed.Signer),
+		agents: make(map[string]*testfed.Sender), operators: make(map[string]*testfed.Sender),
 		partitions: make(map[string]func(from, to *Node) bool), impairments: make(map[string]impairmentRule)}
 	w.Fed = testfed.NewDrawn(cfg.keyLabel(""), cfg.Regions, cfg.Voters, testfed.Open, testfed.Lenient, setAddresses, cfg.Change)
 	if w.Fed.Document, err = federation.Parse(w.Fed.Document.Canonical()); err != nil {

@@ -57,7 +57,7 @@ func newRig(t *testing.T) *rig {
 	}
 	t.Cleanup(c.Close)
 	r := &rig{Client: c, t: t, node: node, dir: backup.Dir(filepath.Join(t.TempDir(), "backup"))}
-	r.agent = workload.Agent{Client: c, Signer: client.Signer{Key: pci.NewKeyFromSeed([32]byte{7}), AgentID: "alice"}, Record: &workload.Record{},
+	r.agent = workload.Agent{Client: c, Signer: client.Sender{Key: pci.NewKeyFromSeed([32]byte{7}), AgentID: "alice"}, Record: &workload.Record{},
 		Known: client.Context{PolicyHash: node.Document.Constitution.PolicyHash(), Region: "a"}}
 	return r
 }
@@ -408,7 +408,7 @@ func TestTextsInABackup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.do("text.erase", erase, client.Signer{Key: r.node.Operator})
+	r.do("text.erase", erase, client.Sender{Key: r.node.Operator})
 	r.run()
 	if has("Ada asked") || !has("Bob asked") {
 		t.Errorf("the erased text is there: %v, the other one: %v", has("Ada asked"), has("Bob asked"))
@@ -420,7 +420,7 @@ func TestTextsInABackup(t *testing.T) {
 	}
 }
 
-func (r *rig) do(action string, data pci.Value, signer client.Signer) *client.Receipt {
+func (r *rig) do(action string, data pci.Value, signer client.Sender) *client.Receipt {
 	r.t.Helper()
 	proof, err := r.Complete(r.t.Context(), &client.Payload{Action: action, Data: data, StateHash: new(string)}, signer)
 	if err != nil {

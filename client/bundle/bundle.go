@@ -21,8 +21,8 @@ var ErrDocument = errors.New("not the federation document that is trusted")
 // ErrNotValid indicates an invalid bundle.
 var ErrNotValid = certificate.ErrNotValid
 
-// Verdict has the result of each step of a check.
-type Verdict = certificate.BundleReport
+// Report has the result of each step of a check.
+type Report = certificate.BundleReport
 
 // Trust is a federation document that the caller trusts.
 type Trust struct{ document *federation.Document }
@@ -49,7 +49,7 @@ func NewTrust(document []byte, digest string) (*Trust, error) {
 
 // Verify checks a bundle. It always returns a verdict, which says how much of the bundle is valid. If the bundle is not valid,
 // the error matches [ErrNotValid].
-func (t *Trust) Verify(text []byte) (*Verdict, error) {
+func (t *Trust) Verify(text []byte) (*Report, error) {
 	v := certificate.VerifyBundle(text, t.document)
 	err := v.Err()
 	return v, err

@@ -35,7 +35,7 @@ func Example() {
 	if err != nil {
 		panic(err)
 	}
-	proof, err := c.Complete(ctx, payload, client.Signer{Key: key, AgentID: "builder"})
+	proof, err := c.Complete(ctx, payload, client.Sender{Key: key, AgentID: "builder"})
 	if err != nil {
 		panic(err)
 	}

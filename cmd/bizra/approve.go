@@ -222,7 +222,7 @@ func reachRegion(ctx context.Context, h *hook.Home, c *client.Client) (string, e
 
 // grant submits an approval. It does not wait until the agent's records in the outbox are submitted.
 func grant(ctx context.Context, c *client.Client, region string, key pci.Signer, g client.Grant) error {
-	r, err := c.Approve(ctx, g, client.Signer{Key: key, AgentID: approverID(key.Public())})
+	r, err := c.Approve(ctx, g, client.Sender{Key: key, AgentID: approverID(key.Public())})
 	if err != nil {
 		return fmt.Errorf("submit the approval: %w", err)
 	}

@@ -35,16 +35,16 @@ The exit code is 3 if the constitution refuses the proof.`,
 
 // shownVerdict is the verdict in the output of --json.
 type shownVerdict struct {
-	Passed     bool           `json:"passed"`
-	Decision   gate.Decision  `json:"decided_by"`
-	Reason     string         `json:"reason,omitempty"` // why the rules refuse it
-	Ruling     *client.Ruling `json:"ruling,omitempty"`
-	PolicyHash string         `json:"policy_hash"`
-	HashOK     bool           `json:"policy_hash_fits"`
-	Ihsan      gate.Threshold `json:"ihsan_score"`
-	SNR        gate.Threshold `json:"snr_score"`
-	Fate       *fate.Verdict  `json:"fate,omitempty"`
-	ToPass     []string       `json:"to_pass"`
+	Passed     bool             `json:"passed"`
+	Decision   gate.Decision    `json:"decided_by"`
+	Reason     string           `json:"reason,omitempty"` // why the rules refuse it
+	Ruling     *client.Ruling   `json:"ruling,omitempty"`
+	PolicyHash string           `json:"policy_hash"`
+	HashOK     bool             `json:"policy_hash_fits"`
+	Ihsan      gate.Threshold   `json:"ihsan_score"`
+	SNR        gate.Threshold   `json:"snr_score"`
+	Fate       *fate.Assessment `json:"fate,omitempty"`
+	ToPass     []string         `json:"to_pass"`
 }
 
 func runConstitutionExplain(cmd *cobra.Command, args []string) error {

@@ -54,12 +54,12 @@ func operateAs(ctx context.Context, cmd *cobra.Command, c *client.Client, key pc
 	return act(ctx, c, operatorSigner(key), action, data, document)
 }
 
-func operatorSigner(key pci.Signer) client.Signer {
-	return client.Signer{Key: key, AgentID: "operator-" + federation.Key(key.Public()).String()[:16]}
+func operatorSigner(key pci.Signer) client.Sender {
+	return client.Sender{Key: key, AgentID: "operator-" + federation.Key(key.Public()).String()[:16]}
 }
 
 // act signs and submits an action that needs no session. document is the federation document that the action adopts, or nil.
-func act(ctx context.Context, c *client.Client, signer client.Signer, action string, data map[string]any, document []byte) (*client.Receipt, error) {
+func act(ctx context.Context, c *client.Client, signer client.Sender, action string, data map[string]any, document []byte) (*client.Receipt, error) {
 	value, err := pci.FromGo(data)
 	if err != nil {
 		return nil, &usageError{err}

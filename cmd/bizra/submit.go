@@ -71,8 +71,8 @@ func addScoreFlags(c *cobra.Command, usage string) {
 }
 
 // signerOf returns the signer from the command line. Its key is nil without --key.
-func signerOf(cmd *cobra.Command) (s client.Signer, err error) {
-	s = client.Signer{AgentID: textFlag(cmd, "agent-id"), AgentType: textFlag(cmd, "agent-type"), IhsanScore: floatFlag(cmd, "ihsan"), SNRScore: floatFlag(cmd, "snr"),
+func signerOf(cmd *cobra.Command) (s client.Sender, err error) {
+	s = client.Sender{AgentID: textFlag(cmd, "agent-id"), AgentType: textFlag(cmd, "agent-type"), IhsanScore: floatFlag(cmd, "ihsan"), SNRScore: floatFlag(cmd, "snr"),
 		Texts: textFlag(cmd, "texts")}
 	if textFlag(cmd, "key") != "" {
 		s.Key, err = openKey(cmd, "key", "")
@@ -122,7 +122,7 @@ type submission struct {
 	region   *client.Client // nil if only --federation is needed
 	out      io.Writer
 	bar      *progress
-	signer   client.Signer
+	signer   client.Sender
 	signOnly bool
 	context  *client.Context // nil until it is known
 	heads    map[string]string
@@ -346,7 +346,7 @@ func (s *submission) verdict() error {
 }
 
 // newSubmission prepares a run of submit. The form of --node decides whether it uses HTTP or libp2p.
-func newSubmission(cmd *cobra.Command, signer client.Signer) (*submission, error) {
+func newSubmission(cmd *cobra.Command, signer client.Sender) (*submission, error) {
 	s := &submission{out: cmd.OutOrStdout(), signer: signer, heads: map[string]string{}, waiting: map[string]bool{},
 		signOnly: boolFlag(cmd, "sign-only"), until: waitOf(cmd)}
 	d, err := trustedDocument(cmd)

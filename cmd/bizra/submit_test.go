@@ -59,7 +59,7 @@ func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]client.Pr
 
 func newTestSubmission(to submitter, out *bytes.Buffer) *submission {
 	return &submission{to: to, out: out, bar: &progress{}, until: &waiting{finality: client.FinalityCommitted}, heads: map[string]string{}, waiting: map[string]bool{},
-		signer: client.Signer{Key: pci.NewKeyFromSeed([32]byte{3})}, context: &client.Context{PolicyHash: strings.Repeat("ab", 32), Region: "eu"}}
+		signer: client.Sender{Key: pci.NewKeyFromSeed([32]byte{3})}, context: &client.Context{PolicyHash: strings.Repeat("ab", 32), Region: "eu"}}
 }
 
 func open(session string) string {

@@ -16,17 +16,17 @@ type Views interface {
 	Copy(origin string, fn func(*fsm.View) error) error
 }
 
-// ErrUnsigned is returned, wrapped, by a [Signer] that does not have the signature yet. It may be signing, or its keys may be
+// ErrUnsigned is returned, wrapped, by a [RegionSigner] that does not have the signature yet. It may be signing, or its keys may be
 // unavailable. The machine asks again at the next [Tick].
 var ErrUnsigned = errors.New("not signed yet")
 
-// Signer signs for the region. It is called only for what the region's Raft has committed. It must not block.
-type Signer interface {
+// RegionSigner signs for the region. It is called only for what the region's Raft has committed. It must not block.
+type RegionSigner interface {
 	// Checkpoint signs a checkpoint of this region with its log key, as [checkpoint.Sign] does.
 	Checkpoint(c *checkpoint.Checkpoint) ([]byte, error)
 	// Cosign signs another region's checkpoint with the cosign key, as certificate.Cosign does.
 	Cosign(body []byte, unixSeconds int64) ([]byte, error)
-	// Refuse signs a refusal with the cosign key, as certificate.Refusal.Sign does.
+	// Refuse signs a refusal with the cosign key, as certificate.SignedRefusal.Sign does.
 	Refuse(r Refusal) ([]byte, error)
 }
 

@@ -126,8 +126,8 @@ func (m *Machine) cosignatures(r *region) ([][]byte, error) {
 	return lines, nil
 }
 
-// Status describes the machine for people and metrics.
-type Status struct {
+// MachineStatus describes the machine for people and metrics.
+type MachineStatus struct {
 	Leading    bool
 	Certified  int64 // seals of this region that are certified or covered by a later certificate
 	Size       int64 // certified entries of this region
@@ -152,8 +152,8 @@ type RegionStatus struct {
 }
 
 // Status returns the current status. Regions contains this region only if there is evidence against it.
-func (m *Machine) Status() Status {
-	st := Status{Leading: m.leading, Certified: m.own.certified, Size: m.own.size, Waiting: len(m.own.seals), Counts: m.counts, NeededEach: m.needed}
+func (m *Machine) Status() MachineStatus {
+	st := MachineStatus{Leading: m.leading, Certified: m.own.certified, Size: m.own.size, Waiting: len(m.own.seals), Counts: m.counts, NeededEach: m.needed}
 	for _, name := range m.names {
 		r := m.regions[name]
 		if r.self && r.evidence == nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Keys is a [Signer] that has the region's keys.
+// Keys is a [RegionSigner] that has the region's keys.
 type Keys struct {
 	// Region returns the region's name, followed by /<generation> if it has one, as in [federation.Document.Origin].
 	Region func() string
@@ -23,7 +23,7 @@ func NewKeys(region string, log, cosign pci.Signer) *Keys {
 	return &Keys{func() string { return region }, func(int64) (pci.Signer, pci.Signer, error) { return log, cosign, nil }}
 }
 
-// Checkpoint implements [Signer].
+// Checkpoint implements [RegionSigner].
 func (k *Keys) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
 	log, _, err := k.Open(c.Document)
 	if err != nil {
@@ -32,7 +32,7 @@ func (k *Keys) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
 	return checkpoint.Sign(c, log)
 }
 
-// Cosign implements [Signer].
+// Cosign implements [RegionSigner].
 func (k *Keys) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
 	c, err := checkpoint.ParseBody(body)
 	if err != nil {
@@ -45,7 +45,7 @@ func (k *Keys) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
 	return certificate.Cosign(body, k.Region(), cosign, unixSeconds)
 }
 
-// Refuse implements [Signer].
+// Refuse implements [RegionSigner].
 func (k *Keys) Refuse(r Refusal) ([]byte, error) {
 	c := r.Checkpoint
 	_, cosign, err := k.Open(c.Document)
@@ -53,7 +53,7 @@ func (k *Keys) Refuse(r Refusal) ([]byte, error) {
 		return nil, err
 	}
 	region, _, _ := strings.Cut(k.Region(), "/")
-	full := certificate.Refusal{Region: region, Origin: c.Origin, Document: c.Document, Size: c.Size,
+	full := certificate.SignedRefusal{Region: region, Origin: c.Origin, Document: c.Document, Size: c.Size,
 		BodyDigest: certificate.BodyDigest(c.Body()), Code: r.Code, Detail: clean(r.Detail)}
 	return full.Sign(cosign)
 }

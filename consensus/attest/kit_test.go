@@ -62,7 +62,7 @@ type zone struct {
 	offered [][]byte // proposed, not committed
 	nodes   []*node
 	leader  int // -1: none
-	agent   *testfed.Signer
+	agent   *testfed.Sender
 	count   int
 	skew    int64 // millis by which its stamps are ahead
 	forks   map[string]*ledgerSource

@@ -35,7 +35,7 @@ type Config struct {
 	Region   string               // this region
 	Document *federation.Document // used until the region's ledger contains one
 	Views    Views
-	Signer   Signer
+	Signer   RegionSigner
 	// Open parses and verifies a message. Default: [Open].
 	Open func(data []byte, doc *federation.Document) (*Statement, error)
 }

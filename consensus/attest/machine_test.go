@@ -273,7 +273,7 @@ func TestAlarmOfARefusalIsRaisedOnce(t *testing.T) {
 }
 
 // lostKey signs no refusals.
-type lostKey struct{ attest.Signer }
+type lostKey struct{ attest.RegionSigner }
 
 var errLostKey = errors.New("the key is lost")
 

@@ -120,7 +120,7 @@ type Statement struct {
 	Checkpoint *checkpoint.Checkpoint // of a checkpoint, cosignature or certificate
 	Note       []byte                 // checkpoint note, or certificate
 	Line       []byte                 // signature line of a cosignature
-	Refusal    *certificate.Refusal
+	Refusal    *certificate.SignedRefusal
 	Evidence   *checkpoint.Evidence
 }
 

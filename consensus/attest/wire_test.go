@@ -33,7 +33,7 @@ func statements(tb testing.TB, fed *testfed.Federation) map[attest.Kind][]byte {
 		lines[r.Name], errs = line, append(errs, err)
 	}
 	made, err3 := certificate.Assemble(note, lines, doc)
-	refusal, err4 := (&certificate.Refusal{Region: "b", Origin: c.Origin, Document: doc.Version, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
+	refusal, err4 := (&certificate.SignedRefusal{Region: "b", Origin: c.Origin, Document: doc.Version, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
 		Code: certificate.RefusedDiverged, Detail: "x"}).Sign(fed.Cosign["b"])
 	evidence, err5 := checkpoint.Contradiction(note, lie).Marshal()
 	if err := errors.Join(append(errs, err1, err2, err3, err4, err5)...); err != nil {

@@ -38,7 +38,7 @@ func TestWorkedExample(t *testing.T) {
 	contradicting := *c
 	contradicting.State = [32]byte{}
 	evidence := checkpoint.Contradiction(sign(t, r.Fed, c), sign(t, r.Fed, &contradicting))
-	refused := certificate.Refusal{Region: "b", Origin: c.Origin, Document: c.Document, Size: c.Size, BodyDigest: certificate.BodyDigest(c.Body()),
+	refused := certificate.SignedRefusal{Region: "b", Origin: c.Origin, Document: c.Document, Size: c.Size, BodyDigest: certificate.BodyDigest(c.Body()),
 		Code: certificate.RefusedDiverged, Detail: "entry 3 gives another outcome"}
 	logSeed, cosignSeed := r.Fed.LogKeys["a"].Seed(), r.Fed.Cosign["b"].Seed()
 	path := make([]string, 0, len(bundle.Entry.Path))

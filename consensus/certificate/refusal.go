@@ -39,9 +39,9 @@ var codePattern = regexp.MustCompile(`^[a-z-]{1,32}$`)
 // ErrRefusal means that a refusal is malformed or not signed by its region.
 var ErrRefusal = errors.New("not a refusal")
 
-// Refusal is a region's signed reason for not cosigning a checkpoint. It proves nothing against the origin, but it tells operators
+// SignedRefusal is a region's signed reason for not cosigning a checkpoint. It proves nothing against the origin, but it tells operators
 // where to look.
-type Refusal struct {
+type SignedRefusal struct {
 	_          struct{} `cbor:",toarray"`
 	Region     string   // that refuses
 	Origin     string   // <federation>/<region> of the checkpoint
@@ -55,7 +55,7 @@ type Refusal struct {
 // BodyDigest returns the SHA-256 digest of a checkpoint's body.
 func BodyDigest(body []byte) [32]byte { return sha256.Sum256(body) }
 
-func (r *Refusal) check() error {
+func (r *SignedRefusal) check() error {
 	name, _, _ := strings.Cut(r.Origin, "/")
 	origin := checkpoint.RegionOf(r.Origin)
 	detailOK := len(r.Detail) <= DetailBytesMax && utf8.ValidString(r.Detail) && strings.IndexFunc(r.Detail, unicode.IsControl) < 0
@@ -75,7 +75,7 @@ func (r *Refusal) check() error {
 }
 
 // signed returns the refusal in core deterministic CBOR, and the digest to sign: BLAKE3-256("bizra-refusal-v1:" ‖ CBOR).
-func (r *Refusal) signed() (content []byte, digest [32]byte, err error) {
+func (r *SignedRefusal) signed() (content []byte, digest [32]byte, err error) {
 	if err := r.check(); err != nil {
 		return nil, digest, err
 	}
@@ -84,7 +84,7 @@ func (r *Refusal) signed() (content []byte, digest [32]byte, err error) {
 }
 
 // Sign encodes the refusal, signed with the region's cosign key: a version byte, 64 bytes of signature, CBOR.
-func (r *Refusal) Sign(cosign pci.Signer) ([]byte, error) {
+func (r *SignedRefusal) Sign(cosign pci.Signer) ([]byte, error) {
 	content, digest, err := r.signed()
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func (r *Refusal) Sign(cosign pci.Signer) ([]byte, error) {
 }
 
 // OpenRefusal decodes a refusal and verifies its signature. An error wraps [ErrRefusal] or [ErrOtherDocument].
-func OpenRefusal(data []byte, doc *federation.Document) (*Refusal, error) {
+func OpenRefusal(data []byte, doc *federation.Document) (*SignedRefusal, error) {
 	const head = 1 + ed25519.SignatureSize
 	if len(data) <= head || len(data) > RefusalBytesMax {
 		return nil, fmt.Errorf("%w: it has %d bytes, not %d to %d", ErrRefusal, len(data), head+1, RefusalBytesMax)
@@ -105,7 +105,7 @@ func OpenRefusal(data []byte, doc *federation.Document) (*Refusal, error) {
 	if data[0] != refusalVersion {
 		return nil, fmt.Errorf("%w: version %d is not supported, only %d", ErrRefusal, data[0], refusalVersion)
 	}
-	r := &Refusal{}
+	r := &SignedRefusal{}
 	if err := Unmarshal(data[head:], r, ErrRefusal); err != nil {
 		return nil, err
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/bizra/bizra/internal/testfed"
 )
 
-func refusal(fed *testfed.Federation) *certificate.Refusal {
+func refusal(fed *testfed.Federation) *certificate.SignedRefusal {
 	c := statement(fed, "a", 7)
-	return &certificate.Refusal{Region: "b", Origin: c.Origin, Document: 1, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
+	return &certificate.SignedRefusal{Region: "b", Origin: c.Origin, Document: 1, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
 		Code: certificate.RefusedDiverged, Detail: "entry 3: recorded accepted, here it gives STATE_MISMATCH"}
 }
 
@@ -35,7 +35,7 @@ func TestRefusal(t *testing.T) {
 		"too long":         append(bytes.Clone(data), make([]byte, certificate.RefusalBytesMax)...),
 		"by another key":   must[[]byte](t)(refusal(fed).Sign(fed.Cosign["c"])),
 		"by the log key":   must[[]byte](t)(refusal(fed).Sign(fed.LogKeys["b"])),
-		"by a stranger":    must[[]byte](t)(func() *certificate.Refusal { r := refusal(fed); r.Region = "z"; return r }().Sign(fed.Cosign["b"])),
+		"by a stranger":    must[[]byte](t)(func() *certificate.SignedRefusal { r := refusal(fed); r.Region = "z"; return r }().Sign(fed.Cosign["b"])),
 		"a longer integer": bytes.Replace(data, []byte{0x01, 0x07, 0x58, 0x20}, []byte{0x18, 0x01, 0x07, 0x58, 0x20}, 1),
 	} {
 		if bytes.Equal(text, data) {
@@ -55,25 +55,25 @@ func TestRefusalLimits(t *testing.T) {
 	long := strings.Repeat("n", 63)
 	for _, tt := range []struct {
 		name   string
-		change func(*certificate.Refusal)
+		change func(*certificate.SignedRefusal)
 		ok     bool
 	}{
-		{"of a later generation", func(r *certificate.Refusal) { r.Origin = "test/a/2" }, true},
-		{"a longest detail", func(r *certificate.Refusal) { r.Detail = strings.Repeat("x", certificate.DetailBytesMax) }, true},
-		{"a detail too long", func(r *certificate.Refusal) { r.Detail = strings.Repeat("x", certificate.DetailBytesMax+1) }, false},
-		{"a detail of two lines", func(r *certificate.Refusal) { r.Detail = "a\nb" }, false},
-		{"a detail that is not text", func(r *certificate.Refusal) { r.Detail = "\xff" }, false},
-		{"no detail", func(r *certificate.Refusal) { r.Detail = "" }, true},
-		{"longest names", func(r *certificate.Refusal) {
+		{"of a later generation", func(r *certificate.SignedRefusal) { r.Origin = "test/a/2" }, true},
+		{"a longest detail", func(r *certificate.SignedRefusal) { r.Detail = strings.Repeat("x", certificate.DetailBytesMax) }, true},
+		{"a detail too long", func(r *certificate.SignedRefusal) { r.Detail = strings.Repeat("x", certificate.DetailBytesMax+1) }, false},
+		{"a detail of two lines", func(r *certificate.SignedRefusal) { r.Detail = "a\nb" }, false},
+		{"a detail that is not text", func(r *certificate.SignedRefusal) { r.Detail = "\xff" }, false},
+		{"no detail", func(r *certificate.SignedRefusal) { r.Detail = "" }, true},
+		{"longest names", func(r *certificate.SignedRefusal) {
 			r.Region, r.Origin, r.Detail = long, long+"/"+long[1:], strings.Repeat("x", certificate.DetailBytesMax)
 			r.Code = strings.Repeat("c", 32)
 		}, true},
-		{"a code too long", func(r *certificate.Refusal) { r.Code = strings.Repeat("c", 33) }, false},
-		{"no code", func(r *certificate.Refusal) { r.Code = "" }, false},
-		{"its own", func(r *certificate.Refusal) { r.Region = "a" }, false},
-		{"no origin", func(r *certificate.Refusal) { r.Origin = "a" }, false},
-		{"no entries", func(r *certificate.Refusal) { r.Size = 0 }, false},
-		{"no document", func(r *certificate.Refusal) { r.Document = 0 }, false},
+		{"a code too long", func(r *certificate.SignedRefusal) { r.Code = strings.Repeat("c", 33) }, false},
+		{"no code", func(r *certificate.SignedRefusal) { r.Code = "" }, false},
+		{"its own", func(r *certificate.SignedRefusal) { r.Region = "a" }, false},
+		{"no origin", func(r *certificate.SignedRefusal) { r.Origin = "a" }, false},
+		{"no entries", func(r *certificate.SignedRefusal) { r.Size = 0 }, false},
+		{"no document", func(r *certificate.SignedRefusal) { r.Document = 0 }, false},
 	} {
 		r := refusal(fed)
 		tt.change(r)

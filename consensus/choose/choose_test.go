@@ -24,11 +24,11 @@ type world struct {
 	honest  map[string]*testregion.Region
 	liars   []string
 	history map[string][]*fsm.Choice // of the honest regions, the oldest first
-	signers map[string]*testfed.Signer
+	signers map[string]*testfed.Sender
 }
 
 func newWorld(t *testing.T, r *rand.Rand, regions int) *world {
-	w := &world{t: t, r: r, fed: testfed.New(regions, 1), honest: map[string]*testregion.Region{}, history: map[string][]*fsm.Choice{}, signers: map[string]*testfed.Signer{}}
+	w := &world{t: t, r: r, fed: testfed.New(regions, 1), honest: map[string]*testregion.Region{}, history: map[string][]*fsm.Choice{}, signers: map[string]*testfed.Sender{}}
 	for _, least := range []float64{0.96, 0.97, 0.98} {
 		w.next = append(w.next, w.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = least }))
 	}

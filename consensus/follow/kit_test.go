@@ -33,7 +33,7 @@ type origin struct {
 	st     store.Store
 	m      *fsm.Machine
 	feed   *Feed
-	agent  *testfed.Signer
+	agent  *testfed.Sender
 	raft   uint64
 	now    int64
 	opened int

@@ -89,7 +89,7 @@ func voterChange(op string, node federation.Key, name string, more ...string) ma
 type keyCast struct {
 	fed    *testfed.Federation
 	state  *machine
-	op     *testfed.Signer // the region's operator
+	op     *testfed.Sender // the region's operator
 	node   *pci.PrivateKey
 	entry  int64
 	sender peer.ID

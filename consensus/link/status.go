@@ -79,7 +79,7 @@ type StatusConfig struct {
 	Version      string
 	StateVersion int64 // newest that this program supports
 	Region       string
-	Raft         func() region.Status
+	Raft         func() region.ReplicaStatus
 	// Recoveries returns how often the region continued from one disk.
 	Recoveries func() int64
 	// Acknowledged returns the last committed Raft entry that a voter acknowledged to this node.

@@ -33,7 +33,7 @@ func serveStatus(t *testing.T, n *testhosts.Node, cfg StatusConfig) *Asker {
 	cfg.Region, cfg.Wall = "a", time.Now
 	cfg.Recoveries, cfg.Acknowledged = func() int64 { return 0 }, func(peer.ID) uint64 { return 0 }
 	if cfg.Raft == nil {
-		cfg.Raft = func() region.Status { return region.Status{} }
+		cfg.Raft = func() region.ReplicaStatus { return region.ReplicaStatus{} }
 	}
 	s, err := ServeStatus(n.Host, n.Access, cfg)
 	if err != nil {
@@ -46,8 +46,8 @@ func serveStatus(t *testing.T, n *testhosts.Node, cfg StatusConfig) *Asker {
 func TestStatusTellsWhatANodeIs(t *testing.T) {
 	net := testhosts.New(t, 3, 0)
 	m := sealed(t, net, 20)
-	raftStatus := region.Status{Role: "Leader", Phase: region.PhasePast, AppliedIndex: 41, Entries: 21}
-	serveStatus(t, net.Nodes[0], StatusConfig{Version: "v1.2.3", Raft: func() region.Status { return raftStatus }, Read: m.read})
+	raftStatus := region.ReplicaStatus{Role: "Leader", Phase: region.PhasePast, AppliedIndex: 41, Entries: 21}
+	serveStatus(t, net.Nodes[0], StatusConfig{Version: "v1.2.3", Raft: func() region.ReplicaStatus { return raftStatus }, Read: m.read})
 	asker := serveStatus(t, net.Nodes[1], StatusConfig{Read: m.read})
 	to := net.Nodes[0]
 
@@ -91,7 +91,7 @@ func TestStatusTellsWhatANodeIs(t *testing.T) {
 func TestStatusWithoutState(t *testing.T) {
 	net := testhosts.New(t, 3, 0)
 	none := func(context.Context, func(StateView) error) error { return errors.New("no state yet") }
-	serveStatus(t, net.Nodes[0], StatusConfig{Read: none, Raft: func() region.Status { return region.Status{Phase: region.PhaseFounding} }})
+	serveStatus(t, net.Nodes[0], StatusConfig{Read: none, Raft: func() region.ReplicaStatus { return region.ReplicaStatus{Phase: region.PhaseFounding} }})
 	asker := serveStatus(t, net.Nodes[1], StatusConfig{Read: none})
 	s, err := asker.Status(t.Context(), net.Nodes[0].ID(), 0)
 	if err != nil || s.ClockMillis == 0 || s.Phase != region.PhaseFounding || len(s.Seals) != 0 {

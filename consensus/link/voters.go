@@ -40,7 +40,7 @@ type Membership interface {
 	ID() raft.ServerID
 	IsLeader() bool
 	Configuration() raft.Configuration
-	Status() region.Status
+	Status() region.ReplicaStatus
 	AddNonvoter(ctx context.Context, id raft.ServerID) error
 	AddVoter(ctx context.Context, id raft.ServerID) error
 	RemoveServer(ctx context.Context, id raft.ServerID) error

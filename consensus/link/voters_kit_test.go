@@ -143,10 +143,10 @@ func (s seat) Configuration() raft.Configuration {
 	return raft.Configuration{Servers: slices.Clone(s.config)}
 }
 
-func (s seat) Status() region.Status {
+func (s seat) Status() region.ReplicaStatus {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return region.Status{AppliedIndex: s.applied[s.self]}
+	return region.ReplicaStatus{AppliedIndex: s.applied[s.self]}
 }
 
 func (s seat) AddNonvoter(ctx context.Context, id raft.ServerID) error {

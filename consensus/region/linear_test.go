@@ -138,7 +138,7 @@ type caller struct {
 	l      *linearRun
 	number int
 	rng    *rand.Rand
-	agent  *testfed.Signer
+	agent  *testfed.Sender
 	others []any
 	known  map[string]knownTip
 }

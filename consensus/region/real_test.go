@@ -186,7 +186,7 @@ func (c *realRegion) leader() *realNode {
 }
 
 // submit commits a proof that opens a session, and returns the receipt.
-func (c *realRegion) submit(n *realNode, agent *testfed.Signer, session string) fsm.Receipt {
+func (c *realRegion) submit(n *realNode, agent *testfed.Sender, session string) fsm.Receipt {
 	c.t.Helper()
 	agent.NowMillis = time.Now().UnixMilli()
 	env := agent.Sign("session.open", map[string]any{"region": "a", "session": session}, "")

@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Status describes a replica for operators.
-type Status struct {
+// ReplicaStatus describes a replica for operators.
+type ReplicaStatus struct {
 	Leader        raft.ServerID // "" if unknown
 	Role          string        // Follower, Candidate, Leader, Shutdown; "" before Raft runs
 	Phase         Phase
@@ -26,8 +26,8 @@ type Status struct {
 }
 
 // Status returns the current status.
-func (r *Region) Status() Status {
-	s := Status{Phase: r.Phase(), AppliedIndex: r.replica.index.Load(), Entries: r.replica.size.Load(),
+func (r *Region) Status() ReplicaStatus {
+	s := ReplicaStatus{Phase: r.Phase(), AppliedIndex: r.replica.index.Load(), Entries: r.replica.size.Load(),
 		Free: r.diskSpace.free.Load(), DiskFreeMin: r.diskSpace.min, DiskLow: r.diskSpace.low.Load(), Receiving: r.snapshots.progress()}
 	if p := r.snapshots.newest(); p != nil {
 		s.SnapshotIndex = p.Index

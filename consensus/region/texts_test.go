@@ -41,7 +41,7 @@ func filesWith(t *testing.T, home, text string) (files []string) {
 }
 
 // submitWith commits a proof with its own session and a detached reason.
-func (c *realRegion) submitWith(n *realNode, agent *testfed.Signer, session, reason string) fsm.Receipt {
+func (c *realRegion) submitWith(n *realNode, agent *testfed.Sender, session, reason string) fsm.Receipt {
 	c.t.Helper()
 	text := detached.Text{Salt: [32]byte{1}, Text: reason}
 	d, err := text.Digest()

@@ -91,14 +91,14 @@ func TestADocumentIsForwardedAlone(t *testing.T) {
 		var calls []int
 		gate := make(chan struct{})
 		q := queueOver(alone(), Config{callsMax: 1})
-		q.call = func(_ peer.ID, raw [][]byte, document []byte, _ []tracedProofs) ([]Outcome, error) {
+		q.call = func(_ peer.ID, raw [][]byte, document []byte, _ []tracedProofs) ([]Decided, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			if calls = append(calls, len(raw)); (document != nil) != (string(raw[0]) == "adopts") || document != nil && len(raw) != 1 {
 				t.Errorf("%q went with a document of %d bytes", raw, len(document))
 			}
 			<-gate
-			return make([]Outcome, len(raw)), nil
+			return make([]Decided, len(raw)), nil
 		}
 		for _, text := range []string{"first", "a", "adopts", "b", "adopts", "c"} {
 			var document []byte

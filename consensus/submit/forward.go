@@ -74,7 +74,7 @@ func (c *calls) next() (load []*submission, raw [][]byte) {
 	return load, raw
 }
 
-func (q *Queue) answered(load []*submission, outcomes []Outcome, err error) {
+func (q *Queue) answered(load []*submission, outcomes []Decided, err error) {
 	now := time.Now()
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -94,7 +94,7 @@ func (q *Queue) answered(load []*submission, outcomes []Outcome, err error) {
 
 // callNode sends proofs to another node. The call ends with the queue, after attemptTimeout, or when this node's Raft no longer considers that
 // node the leader.
-func (q *Queue) callNode(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Outcome, error) {
+func (q *Queue) callNode(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Decided, error) {
 	ctx, cancel := context.WithTimeout(q.ctx, q.cfg.attemptTimeout)
 	defer cancel()
 	ctx, stop := WhileLeads(ctx, to, q.RaftLeader)

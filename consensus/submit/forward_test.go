@@ -17,7 +17,7 @@ import (
 )
 
 // forwardTo sends proofs to another node and returns the outcomes.
-func (q *Queue) forwardTo(ctx context.Context, to peer.ID, document []byte, raw ...[]byte) ([]Outcome, error) {
+func (q *Queue) forwardTo(ctx context.Context, to peer.ID, document []byte, raw ...[]byte) ([]Decided, error) {
 	s := &submission{raw: raw, document: document, source: &source{}, done: make(chan struct{})}
 	err := q.forward(ctx, s, to, time.Hour)
 	return s.outcomes, err
@@ -30,7 +30,7 @@ func TestForwardsGoTogether(t *testing.T) {
 		var calls [][][]byte
 		gate := make(chan struct{})
 		q := queueOver(alone(), Config{callsMax: 2})
-		q.call = func(_ peer.ID, raw [][]byte, _ []byte, _ []tracedProofs) ([]Outcome, error) {
+		q.call = func(_ peer.ID, raw [][]byte, _ []byte, _ []tracedProofs) ([]Decided, error) {
 			mu.Lock()
 			calls = append(calls, raw)
 			mu.Unlock()
@@ -38,9 +38,9 @@ func TestForwardsGoTogether(t *testing.T) {
 			if slices.ContainsFunc(raw, func(b []byte) bool { return string(b) == "fail" }) {
 				return nil, region.ErrUnknownOutcome
 			}
-			var outcomes []Outcome
+			var outcomes []Decided
 			for _, b := range raw {
-				outcomes = append(outcomes, Outcome{Reject: &pci.Reject{Code: 1, Detail: string(b[:min(8, len(b))])}})
+				outcomes = append(outcomes, Decided{Reject: &pci.Reject{Code: 1, Detail: string(b[:min(8, len(b))])}})
 			}
 			return outcomes, nil
 		}

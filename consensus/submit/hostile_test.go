@@ -145,7 +145,7 @@ func TestAnActionOfAnyTextHurtsNobodyElse(t *testing.T) {
 }
 
 // submitTo submits proofs like a client that is not a node itself. The host must use the key of the agent.
-func submitTo(ctx context.Context, h host.Host, to peer.ID, raw [][]byte) ([]Outcome, error) {
+func submitTo(ctx context.Context, h host.Host, to peer.ID, raw [][]byte) ([]Decided, error) {
 	if err := fits(raw); err != nil {
 		return nil, err
 	}

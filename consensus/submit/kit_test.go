@@ -162,7 +162,7 @@ type cast struct {
 	regions []*fakeRegion
 	queues  []*Queue
 	counts  []*counts // by node
-	agent   *testfed.Signer
+	agent   *testfed.Sender
 }
 
 // counts has the numbers of what a node did.
@@ -179,7 +179,7 @@ func (n *counts) of(q *Queue) {
 		n.verified.Add(int64(len(envelopes)))
 		return verify(envelopes)
 	}
-	q.call = func(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Outcome, error) {
+	q.call = func(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Decided, error) {
 		n.forwards.Add(1)
 		defer n.ended.Add(1)
 		return call(to, raw, document, traces)
@@ -224,7 +224,7 @@ func (c *cast) lead(i int) {
 // proofs returns signed envelopes as they are sent.
 func (c *cast) proofs(n int) [][]byte { return proofsBy(c.agent, n) }
 
-func proofsBy(agent *testfed.Signer, n int) [][]byte {
+func proofsBy(agent *testfed.Sender, n int) [][]byte {
 	raw := make([][]byte, n)
 	for i := range raw {
 		raw[i] = agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": "s"}, "").Canonical()

@@ -29,9 +29,9 @@ const (
 	BytesMax  = 8 << 20 // of all its proofs, as received
 )
 
-// Outcome is the result of one proof: a receipt, or a refusal before it reached the state machine (SCHEMA, SIGNATURE). Such a refusal is not in
+// Decided is the result of one proof: a receipt, or a refusal before it reached the state machine (SCHEMA, SIGNATURE). Such a refusal is not in
 // the ledger.
-type Outcome struct {
+type Decided struct {
 	Receipt fsm.Receipt // set if Reject is nil
 	Reject  *pci.Reject
 }
@@ -94,7 +94,7 @@ type Queue struct {
 	cancel      context.CancelCauseFunc
 	wg          sync.WaitGroup // goroutines and admitted submissions
 	verifyBatch func([]*pci.Envelope) []error
-	call        func(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Outcome, error)
+	call        func(to peer.ID, raw [][]byte, document []byte, traces []tracedProofs) ([]Decided, error)
 
 	throttle throttle
 	leads    atomic.Pointer[peer.ID] // the last leader that another node named; nil if unknown
@@ -154,21 +154,21 @@ func (q *Queue) Close() error {
 // Submit submits envelopes and returns their outcomes in the same order. It finds the leader, and tries again until the region has decided all
 // envelopes, the context ends, or another attempt is useless. An error applies to all of them: [region.ErrUnknownOutcome], [region.ErrNotCommitted], which may
 // be an [*region.OverloadedError], or [ErrTooLarge]. If the context has ended, the error also wraps its cause.
-func (q *Queue) Submit(ctx context.Context, raw [][]byte) ([]Outcome, error) {
+func (q *Queue) Submit(ctx context.Context, raw [][]byte) ([]Decided, error) {
 	return q.submit(ctx, sourceOf(ctx), raw, nil)
 }
 
 // Adopt submits a proof with which an operator of the region adopts a federation document, together with the document in canonical form. If the
 // sender is not an operator, only the proof is committed, and the state machine refuses it.
-func (q *Queue) Adopt(ctx context.Context, raw, document []byte) (Outcome, error) {
+func (q *Queue) Adopt(ctx context.Context, raw, document []byte) (Decided, error) {
 	outcomes, err := q.submit(ctx, sourceOf(ctx), [][]byte{raw}, document)
 	if err != nil {
-		return Outcome{}, err
+		return Decided{}, err
 	}
 	return outcomes[0], nil
 }
 
-func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, document []byte) ([]Outcome, error) {
+func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, document []byte) ([]Decided, error) {
 	if len(raw) == 0 {
 		return nil, nil
 	}
@@ -194,7 +194,7 @@ type submission struct {
 
 	envelopes []*pci.Envelope   // only on the leader; nil for a proof that must not be proposed
 	texts     [][]detached.Text // detached texts of each envelope
-	outcomes  []Outcome
+	outcomes  []Decided
 	checked   bool           // all proofs are verified
 	left      int            // proofs to be verified, then proofs without a result
 	next      int            // first proof without a log entry

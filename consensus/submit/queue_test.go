@@ -23,7 +23,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-func codes(outcomes []Outcome) []pci.Code {
+func codes(outcomes []Decided) []pci.Code {
 	var cs []pci.Code
 	for _, o := range outcomes {
 		if o.Reject != nil {

@@ -23,7 +23,7 @@ type attempts struct {
 }
 
 // submitUntilDecided repeats a submission until the region has decided it or another attempt is useless.
-func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Outcome, error) {
+func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Decided, error) {
 	until := time.Now().Add(q.cfg.patience)
 	pause := q.cfg.retryBase
 	for a := new(attempts); ; s = s.again() {

@@ -40,7 +40,7 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 
 // answer decides a submission from the network. Those of clients are handled like local ones. Those of nodes are accepted if this node is the
 // leader. A voter also relays a few proofs for a node that does not know the leader, so that the node need not connect to it for a rare proof.
-func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequest) ([]Outcome, error) {
+func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequest) ([]Decided, error) {
 	leading := q.leading()
 	switch {
 	case request.Hops > hopsMax:

@@ -69,7 +69,7 @@ func (s *source) charge(bad float64, now time.Time) {
 
 // chargeWithoutEntry charges a source for proofs that used Raft's log but got no ledger entry. Otherwise a stranger could send them without limit. It
 // does not charge for an agent's exhausted quota: throttle limits that agent by its key, and others may share its address.
-func (q *Queue) chargeWithoutEntry(s *source, outcomes []Outcome) {
+func (q *Queue) chargeWithoutEntry(s *source, outcomes []Decided) {
 	cost := 0.0
 	for i := range outcomes {
 		switch r := &outcomes[i].Receipt; {

@@ -82,7 +82,7 @@ func TestProofsWithoutAnEntryAreBounded(t *testing.T) {
 					continue
 				}
 				passed++
-				q.chargeWithoutEntry(s.source, []Outcome{{Receipt: c.receipt}})
+				q.chargeWithoutEntry(s.source, []Decided{{Receipt: c.receipt}})
 				q.release(s)
 			}
 			if passed != c.want {
@@ -141,7 +141,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 		q.Limit(limited)
 		for _, c := range []struct {
 			name string
-			of   *testfed.Signer
+			of   *testfed.Sender
 			want int
 		}{{"another agent", bob, 2 * throttledBurst}, {"another key", thief, 2 * throttledBurst}, {"the agent", alice, throttledBurst}, {"the agent again", alice, 0}} {
 			if n := submit(proofsBy(c.of, 2*throttledBurst)); n != c.want {

@@ -31,7 +31,7 @@ func cost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
 // itself. Otherwise they wait for a worker, which verifies proofs of several submissions together. The source with the lowest cost is served first, so
 // that no source can starve another.
 func (q *Queue) verify(s *submission) {
-	s.envelopes, s.outcomes, s.left = make([]*pci.Envelope, len(s.raw)), make([]Outcome, len(s.raw)), len(s.raw)
+	s.envelopes, s.outcomes, s.left = make([]*pci.Envelope, len(s.raw)), make([]Decided, len(s.raw)), len(s.raw)
 	s.texts = make([][]detached.Text, len(s.raw))
 	q.mu.Lock()
 	idle := len(s.raw) <= batchProofsMin && q.waiting == 0 && q.busy < q.cfg.workers && q.proofs <= gatherFrom

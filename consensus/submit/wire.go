@@ -57,14 +57,14 @@ type wireFailure struct {
 	RetryAfterMillis int64  `cbor:"4,keyasint,omitempty"`
 }
 
-// wireOutcome is an [Outcome]. If RejectCode is 0, it has a receipt.
+// wireOutcome is a [Decided]. If RejectCode is 0, it has a receipt.
 type wireOutcome struct {
 	RejectCode uint16       `cbor:"1,keyasint,omitempty"`
 	Detail     string       `cbor:"2,keyasint,omitempty"`
 	Receipt    *fsm.Receipt `cbor:"3,keyasint,omitempty"`
 }
 
-func toWire(outcomes []Outcome) []wireOutcome {
+func toWire(outcomes []Decided) []wireOutcome {
 	wire := make([]wireOutcome, len(outcomes))
 	for i := range outcomes {
 		if r := outcomes[i].Reject; r != nil {
@@ -80,8 +80,8 @@ func clip(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), detailBytesMax)], "")
 }
 
-func fromWire(wire []wireOutcome) ([]Outcome, error) {
-	outcomes := make([]Outcome, len(wire))
+func fromWire(wire []wireOutcome) ([]Decided, error) {
+	outcomes := make([]Decided, len(wire))
 	for i, w := range wire {
 		switch {
 		case w.RejectCode != 0 && w.Receipt == nil:
@@ -95,7 +95,7 @@ func fromWire(wire []wireOutcome) ([]Outcome, error) {
 	return outcomes, nil
 }
 
-func (r *submitResponse) read(proofs int) ([]Outcome, error) {
+func (r *submitResponse) read(proofs int) ([]Decided, error) {
 	if r.Failure != nil {
 		return nil, r.Failure.err()
 	}
@@ -133,7 +133,7 @@ func (f *wireFailure) err() error {
 	}
 }
 
-func call(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) ([]Outcome, error) {
+func call(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) ([]Decided, error) {
 	var response submitResponse
 	err := p2p.CallLimit(ctx, h, to, p2p.ProtocolSubmit, submitResponseBytesMax, request, &response)
 	switch {

@@ -24,7 +24,7 @@ import (
 // Every field of a receipt must survive the transfer between nodes.
 func TestOutcomesSurviveTheWire(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		outcomes := []Outcome{{Receipt: *receipts().Draw(t, "receipt")}, {Reject: &pci.Reject{
+		outcomes := []Decided{{Receipt: *receipts().Draw(t, "receipt")}, {Reject: &pci.Reject{
 			Code: pci.Code(rapid.Uint16Range(1, 200).Draw(t, "code")), Detail: rapid.StringN(0, 100, detailBytesMax).Draw(t, "detail")}}}
 		b, err := p2p.Marshal(&submitResponse{Outcomes: toWire(outcomes)})
 		if err != nil {
@@ -92,10 +92,10 @@ func TestLargestResponseFits(t *testing.T) {
 		Budget: &outcome.Budget{Left: budget.Remaining{Tokens: 1 << 60}, Allocated: &budget.Allocation{Tokens: 1 << 60}, Over: &outcome.BudgetOver{Part: "tokens", Asked: 1 << 60}},
 		Agent:  &outcome.Standing{Outcomes: 1 << 60, MeasuredSNR: 0.1, ClaimMax: 0.1, EnoughFrom: 1 << 60, Reputation: 0.1, Until: 1 << 60}}
 	gap := fate.Gap{Part: fate.PartToxicity, Gain: 0.1, Composite: 0.1, Least: 0.1}
-	receipt.Fate = &fate.Verdict{Composite: 0.1, Threshold: 0.1, Gaps: slices.Repeat([]fate.Gap{gap}, 13)} // one for each part
+	receipt.Fate = &fate.Assessment{Composite: 0.1, Threshold: 0.1, Gaps: slices.Repeat([]fate.Gap{gap}, 13)} // one for each part
 	receipt.Fate.Gaps[0].Words = slices.Repeat([]string{"xy"}, fate.IntentBytesMax/3)
-	for name, o := range map[string]Outcome{"receipt": {Receipt: receipt}, "refusal": {Reject: &pci.Reject{Code: 1, Detail: long(10 * detailBytesMax)}}} {
-		outcomes := make([]Outcome, ProofsMax)
+	for name, o := range map[string]Decided{"receipt": {Receipt: receipt}, "refusal": {Reject: &pci.Reject{Code: 1, Detail: long(10 * detailBytesMax)}}} {
+		outcomes := make([]Decided, ProofsMax)
 		for i := range outcomes {
 			outcomes[i] = o
 		}

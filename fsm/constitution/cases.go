@@ -27,7 +27,7 @@ type Case struct {
 // Result is a case and the decision that the rules made.
 type Result struct {
 	Case    Case
-	Verdict effect.Verdict
+	Verdict effect.RuleVerdict
 	Rule    string // that decided; "" if none did
 	OK      bool
 }

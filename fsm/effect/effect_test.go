@@ -74,14 +74,14 @@ func TestDecide(t *testing.T) {
 	production := effect.Effect{Does: "write", What: "service", Where: "remote", Label: "production"}
 	for name, c := range map[string]struct {
 		effects []effect.Effect
-		want    effect.Verdict
+		want    effect.RuleVerdict
 	}{
-		"nothing matches":           {[]effect.Effect{{Does: "read", What: "files", Where: "project"}}, effect.Verdict{Decision: effect.Allow, Rule: -1, Effect: -1}},
-		"no effects":                {nil, effect.Verdict{Decision: effect.Allow, Rule: -1, Effect: -1}},
-		"a person decides":          {[]effect.Effect{edits}, effect.Verdict{Decision: effect.Ask, Rule: 0, Effect: 0}},
-		"the strictest answer wins": {[]effect.Effect{edits, home}, effect.Verdict{Decision: effect.Deny, Rule: 1, Effect: 1}},
-		"a part is not the whole":   {[]effect.Effect{{Does: "delete", What: "files", Where: "system"}}, effect.Verdict{Decision: effect.Allow, Rule: -1, Effect: -1}},
-		"a label":                   {[]effect.Effect{production}, effect.Verdict{Decision: effect.Ask, Rule: 3, Effect: 0}},
+		"nothing matches":           {[]effect.Effect{{Does: "read", What: "files", Where: "project"}}, effect.RuleVerdict{Decision: effect.Allow, Rule: -1, Effect: -1}},
+		"no effects":                {nil, effect.RuleVerdict{Decision: effect.Allow, Rule: -1, Effect: -1}},
+		"a person decides":          {[]effect.Effect{edits}, effect.RuleVerdict{Decision: effect.Ask, Rule: 0, Effect: 0}},
+		"the strictest answer wins": {[]effect.Effect{edits, home}, effect.RuleVerdict{Decision: effect.Deny, Rule: 1, Effect: 1}},
+		"a part is not the whole":   {[]effect.Effect{{Does: "delete", What: "files", Where: "system"}}, effect.RuleVerdict{Decision: effect.Allow, Rule: -1, Effect: -1}},
+		"a label":                   {[]effect.Effect{production}, effect.RuleVerdict{Decision: effect.Ask, Rule: 3, Effect: 0}},
 	} {
 		if got := effect.Decide(rules, c.effects); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)

@@ -72,8 +72,8 @@ type Rule struct {
 	Message  string // tells the person and the agent what is wrong, and what would pass
 }
 
-// Verdict is the decision about a call.
-type Verdict struct {
+// RuleVerdict is the decision about a call.
+type RuleVerdict struct {
 	Decision Decision
 	Rule     int // index of the rule that decided; -1 if none matched
 	Effect   int // index of the effect that it matched; -1 if none matched
@@ -81,15 +81,15 @@ type Verdict struct {
 
 // Decide returns the strictest decision of the rules that match an effect. If several are equally strict, the first rule
 // counts. If no rule matches, the call is allowed.
-func Decide(rules []Rule, effects []Effect) Verdict {
-	v := Verdict{Decision: Allow, Rule: -1, Effect: -1}
+func Decide(rules []Rule, effects []Effect) RuleVerdict {
+	v := RuleVerdict{Decision: Allow, Rule: -1, Effect: -1}
 	for i := range rules {
 		if !rules[i].Decision.Stricter(v.Decision) {
 			continue
 		}
 		for at := range effects {
 			if rules[i].Match.matches(&effects[at]) {
-				v = Verdict{Decision: rules[i].Decision, Rule: i, Effect: at}
+				v = RuleVerdict{Decision: rules[i].Decision, Rule: i, Effect: at}
 				break
 			}
 		}

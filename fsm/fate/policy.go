@@ -170,8 +170,8 @@ func (p Policy) Passes(composite float64) bool {
 	return p.rule != 0 && composite >= p.threshold-Tolerance
 }
 
-// Verdict is the result of judging an operation.
-type Verdict struct {
+// Assessment is the result of judging an operation.
+type Assessment struct {
 	Scores    Scores    `json:"scores"`
 	Composite float64   `json:"composite"`
 	Threshold float64   `json:"threshold"`
@@ -182,9 +182,9 @@ type Verdict struct {
 }
 
 // Judge scores an operation and decides whether it may happen. It allocates only to explain a refusal.
-func (p Policy) Judge(o *Operation) Verdict {
+func (p Policy) Judge(o *Operation) Assessment {
 	s := o.Scores()
-	v := Verdict{Scores: s, Composite: p.Composite(s), Threshold: p.threshold, Weakest: s.Weakest()}
+	v := Assessment{Scores: s, Composite: p.Composite(s), Threshold: p.threshold, Weakest: s.Weakest()}
 	if v.Passed = p.Passes(v.Composite); !v.Passed {
 		v.Gaps = p.gaps(o)
 	}

@@ -88,7 +88,7 @@ func allocationMembers(a *budget.Allocation, m *pci.Members) {
 	m.Int("tracks", &a.Tracks)
 }
 
-func verdictMembers(v *fate.Verdict, m *pci.Members) {
+func verdictMembers(v *fate.Assessment, m *pci.Members) {
 	m.Float("composite", &v.Composite)
 	pci.List(m, "gaps", &v.Gaps, gapsMax, func(g *fate.Gap, m *pci.Members) {
 		m.Float("composite", &g.Composite)

@@ -43,11 +43,11 @@ func store(t testing.TB, change func(*Config)) (*Store, *silent) {
 
 type signers struct {
 	fed *testfed.Federation
-	by  map[string]*testfed.Signer
+	by  map[string]*testfed.Sender
 }
 
 func newSigners() *signers {
-	return &signers{testfed.New(1, 1), make(map[string]*testfed.Signer)}
+	return &signers{testfed.New(1, 1), make(map[string]*testfed.Sender)}
 }
 
 // elevate signs a pattern with a potential and a count of observations.

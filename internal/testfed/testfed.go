@@ -138,8 +138,8 @@ func DefaultRules(d *federation.Document) {
 	d.Constitution = Constitution(string(constitution.DefaultText()))
 }
 
-// Signer signs proofs. It has its own clock, and derives nonces and envelope IDs from its key and a counter.
-type Signer struct {
+// Sender signs proofs. It has its own clock, and derives nonces and envelope IDs from its key and a counter.
+type Sender struct {
 	Key        *pci.PrivateKey
 	AgentID    string
 	AgentType  string
@@ -149,19 +149,19 @@ type Signer struct {
 }
 
 // Agent returns the signer of an agent.
-func (f *Federation) Agent(id string, nowMillis int64) *Signer {
-	return &Signer{Key: Key("agent-" + id), AgentID: id, AgentType: "PAT", PolicyHash: f.Document.Constitution.PolicyHash(), NowMillis: nowMillis}
+func (f *Federation) Agent(id string, nowMillis int64) *Sender {
+	return &Sender{Key: Key("agent-" + id), AgentID: id, AgentType: "PAT", PolicyHash: f.Document.Constitution.PolicyHash(), NowMillis: nowMillis}
 }
 
 // Operator returns the signer of a region's operator.
-func (f *Federation) Operator(region string, nowMillis int64) *Signer {
+func (f *Federation) Operator(region string, nowMillis int64) *Sender {
 	s := f.Agent("operator."+region, nowMillis)
 	s.Key, s.AgentType = f.Operators[region], "SAT"
 	return s
 }
 
 // Sign returns a signed proof. The change functions can modify the draft.
-func (s *Signer) Sign(action string, data map[string]any, stateHash string, change ...func(*pci.Draft)) *pci.Envelope {
+func (s *Sender) Sign(action string, data map[string]any, stateHash string, change ...func(*pci.Draft)) *pci.Envelope {
 	v, err := pci.FromGo(data)
 	must(err)
 	s.count++
@@ -193,7 +193,7 @@ func Transition(session, to string, more ...any) map[string]any {
 }
 
 // Register returns the operator's proof that registers an agent.
-func (s *Signer) Register(region string, agent *Signer) *pci.Envelope {
+func (s *Sender) Register(region string, agent *Sender) *pci.Envelope {
 	key := federation.Key(agent.Key.Public())
 	return s.Sign("agent.register", map[string]any{"region": region, "agent_id": agent.AgentID, "agent_type": agent.AgentType,
 		"public_key": key.String(), "owner": "owner-of-" + agent.AgentID}, "")

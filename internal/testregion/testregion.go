@@ -28,7 +28,7 @@ type Region struct {
 	Now     int64 // the leader's clock, Unix milliseconds
 
 	t        testing.TB
-	operator *testfed.Signer
+	operator *testfed.Sender
 	index    uint64
 }
 
@@ -73,7 +73,7 @@ func (r *Region) Accept(proof *pci.Envelope) fsm.Receipt {
 }
 
 // Session registers an agent, opens a session for it and makes the session active.
-func (r *Region) Session(agent, id string) (*testfed.Signer, fsm.Receipt) {
+func (r *Region) Session(agent, id string) (*testfed.Sender, fsm.Receipt) {
 	r.t.Helper()
 	a := r.Fed.Agent(agent, r.Now)
 	r.Accept(r.operator.Register(r.Name, a))

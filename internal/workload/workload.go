@@ -81,7 +81,7 @@ func (r *Record) FirstSentAfter(t time.Time) (Acked, bool) {
 // Agent signs and submits proofs. Several agents can share a Record.
 type Agent struct {
 	Client *client.Client
-	Signer client.Signer
+	Signer client.Sender
 	Known  client.Context // PolicyHash and Region
 	Record *Record
 }

@@ -75,7 +75,7 @@ type Driver struct {
 
 	inUse   chan struct{} // a lock with timeout for machine, which only run changes
 	machine *attest.Machine
-	status  atomic.Pointer[attest.Status] // last result of Status
+	status  atomic.Pointer[attest.MachineStatus] // last result of Status
 
 	// The goroutine of run owns the fields below.
 	leading   bool
@@ -121,7 +121,7 @@ func (d *Driver) Close() error {
 const statusWait = 100 * time.Millisecond
 
 // Status returns the machine's status, or the previous one if the machine is busy.
-func (d *Driver) Status() attest.Status {
+func (d *Driver) Status() attest.MachineStatus {
 	timer := time.NewTimer(statusWait)
 	defer timer.Stop()
 	select {

@@ -39,7 +39,7 @@ type zone struct {
 	voters   []*voter
 	leader   *voter
 	seals    int64
-	operator *testfed.Signer
+	operator *testfed.Sender
 	count    int
 }
 

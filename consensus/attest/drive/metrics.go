@@ -16,7 +16,7 @@ type metrics struct {
 	dropped   *prometheus.CounterVec // by queue
 }
 
-func newMetrics(registry prometheus.Registerer, status func() attest.Status) *metrics {
+func newMetrics(registry prometheus.Registerer, status func() attest.MachineStatus) *metrics {
 	s := instrument.New(registry, metricsPrefix, nil)
 	instrument.Register(s, prometheus.Collector(newStatusMetrics(status)))
 	m := &metrics{
@@ -33,8 +33,8 @@ func newMetrics(registry prometheus.Registerer, status func() attest.Status) *me
 }
 
 type statusMetrics struct {
-	status   func() attest.Status
-	own      []gauge[attest.Status]
+	status   func() attest.MachineStatus
+	own      []gauge[attest.MachineStatus]
 	regions  []gauge[attest.RegionStatus]
 	messages *prometheus.Desc
 }
@@ -44,15 +44,15 @@ type gauge[S any] struct {
 	value func(*S) int64
 }
 
-func newStatusMetrics(status func() attest.Status) *statusMetrics {
+func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(metricsPrefix+"_"+name, help, labels, nil)
 	}
 	truth := map[bool]int64{true: 1}
 	return &statusMetrics{status: status, messages: desc("messages_total", "Received attestation messages.", "outcome"),
-		own: []gauge[attest.Status]{
-			{desc("certified_entries", "Certified entries of this region's ledger."), func(s *attest.Status) int64 { return s.Size }},
-			{desc("seals_waiting", "Checkpoints of this region without certificate."), func(s *attest.Status) int64 { return int64(s.Waiting) }},
+		own: []gauge[attest.MachineStatus]{
+			{desc("certified_entries", "Certified entries of this region's ledger."), func(s *attest.MachineStatus) int64 { return s.Size }},
+			{desc("seals_waiting", "Checkpoints of this region without certificate."), func(s *attest.MachineStatus) int64 { return int64(s.Waiting) }},
 		},
 		regions: []gauge[attest.RegionStatus]{
 			{desc("voted_entries", "Entries of another region that this region voted for.", "of"), func(r *attest.RegionStatus) int64 { return r.Voted }},

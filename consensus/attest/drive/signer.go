@@ -19,7 +19,7 @@ const signaturesMax = 64 // being made or waiting for the machine
 // [attest.ErrUnsigned] until they have a signature, and the machine asks again.
 type signer struct {
 	d      *Driver
-	signer attest.Signer
+	signer attest.RegionSigner
 	busy   sync.Mutex // a token makes one signature at a time
 
 	mu         sync.Mutex        // guards the fields below
@@ -27,17 +27,17 @@ type signer struct {
 	fault      string            // why the last signature failed, or ""
 }
 
-// Checkpoint implements [attest.Signer].
+// Checkpoint implements [attest.RegionSigner].
 func (s *signer) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
 	return s.sign("checkpoint "+string(c.Body()), func() ([]byte, error) { return s.signer.Checkpoint(c) })
 }
 
-// Cosign implements [attest.Signer]. The time in the signature is that of the first call.
+// Cosign implements [attest.RegionSigner]. The time in the signature is that of the first call.
 func (s *signer) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
 	return s.sign("cosignature "+string(body), func() ([]byte, error) { return s.signer.Cosign(body, unixSeconds) })
 }
 
-// Refuse implements [attest.Signer].
+// Refuse implements [attest.RegionSigner].
 func (s *signer) Refuse(r attest.Refusal) ([]byte, error) {
 	return s.sign(fmt.Sprintf("refusal %s %x", r.Code, certificate.BodyDigest(r.Checkpoint.Body())), func() ([]byte, error) { return s.signer.Refuse(r) })
 }
