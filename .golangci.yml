@@ -296,7 +296,7 @@ linters:
             - "${config-path}/pci/**"
             - "!$test"
             - "!${config-path}/fsm/constitution/tree.go" # only people write YAML; the state machine reads canonical JSON
-            - "!${config-path}/fsm/store/memory_file.go" # a checkpoint on disk is the state, not an input to it
+            - "!${config-path}/fsm/store/memory.go" # a checkpoint on disk is the state, not an input to it
             - "!${config-path}/fsm/store/pebblestore/**"
             - "!${config-path}/fsm/store/storetest/**"
             - "!${config-path}/pci/key.go" # no command makes a key or signs
@@ -604,7 +604,7 @@ linters:
       - path-except: ^(fsm|pci)/
         linters: [forbidigo]
         text: not deterministic
-      - path: _test\.go|^fsm/store/(memory_file\.go|pebblestore/|storetest/)|^pci/(key|sign)\.go
+      - path: _test\.go|^fsm/store/(memory\.go|pebblestore/|storetest/)|^pci/(key|sign)\.go
         linters: [forbidigo]
         text: not deterministic
       # A command writes to the terminal and ends the process.

@@ -84,7 +84,7 @@ Done in %s. %s shows every command.`, since(began), "`make demo DEMO_FLAGS=-v`")
 
 func tell(format string, args ...any) {
 	if *narrate {
-		fmt.Printf(format+"\n", args...)
+		fmt.Fprintf(os.Stdout, format+"\n", args...)
 	}
 }
 
@@ -92,7 +92,7 @@ func tell(format string, args ...any) {
 func show(text string) {
 	for line := range strings.Lines(text) {
 		if *showCommands {
-			fmt.Printf("     %.200s\n", strings.TrimSpace(temporaryPath.ReplaceAllString(line, "")))
+			fmt.Fprintf(os.Stdout, "     %.200s\n", strings.TrimSpace(temporaryPath.ReplaceAllString(line, "")))
 		}
 	}
 }

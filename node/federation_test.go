@@ -8,10 +8,8 @@ import (
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
-	"github.com/bizra/bizra/internal/testregion"
 )
 
 func TestAlarms(t *testing.T) {
@@ -40,15 +38,6 @@ func TestAlarms(t *testing.T) {
 		t.Error("an alarm that is past is kept, or one that is none")
 	}
 }
-
-func certify(t *testing.T, r *testregion.Region, seal *fsm.Seal) {
-	t.Helper()
-	if res := r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal))).Attested; !res.Accepted() {
-		t.Fatalf("%+v", res)
-	}
-}
-
-func second[T any](_ T, err error) error { return err }
 
 // TestWhatANodeShowsOfItsFederation runs two regions of one voter each.
 func TestWhatANodeShowsOfItsFederation(t *testing.T) {
@@ -113,8 +102,3 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Errorf("%+v, %+v", at, s.Regions[0])
 	}
 }
-
-// justStarted is a machine that has received no certificate since it started.
-type justStarted struct{ *fsm.Machine }
-
-func (justStarted) ProveCertified(string) (*fsm.SessionProof, error) { return nil, fsm.ErrNoSeal }
