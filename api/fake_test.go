@@ -51,6 +51,7 @@ type fake struct {
 	patterns []client.Pattern
 	changed  chan struct{} // nil: never
 	gone     bool          // the state is being replaced
+	panics   bool          // when it is asked for a document
 	started  bool          // just now, so it cannot prove sessions
 }
 
@@ -195,6 +196,9 @@ func (f *fake) ProveSession(id string) (*fsm.SessionProof, error) {
 }
 
 func (f *fake) Document(digest [32]byte) []byte {
+	if f.panics {
+		panic("a bug")
+	}
 	if hexOf(digest) != knownDigest {
 		return nil
 	}

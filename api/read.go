@@ -38,16 +38,17 @@ type view struct {
 }
 
 // withView calls read with a view of the state, and closes the view.
-func (s *Server) withView(ctx context.Context, c Consistency, read func(v view) error) error {
+func (s *Server) withView(ctx context.Context, c Consistency, read func(v view) error) (err error) {
 	state, err := s.backend.View(ctx, c)
 	if err != nil {
 		return fmt.Errorf("open a %v view: %w", c, err)
 	}
+	defer func() { err = cmp.Or(err, state.Close()) }() // also after a panic, which the server survives
 	size, err := state.Ledger().Size()
-	if err == nil {
-		err = read(view{state, size})
+	if err != nil {
+		return err
 	}
-	return cmp.Or(err, state.Close())
+	return read(view{state, size})
 }
 
 // fromView returns the reply from one view of the state.

@@ -125,6 +125,14 @@ func TestBackendErrors(t *testing.T) {
 	})
 }
 
+// TestPanicClosesTheView: the node cannot replace or close its state while a view is open.
+func TestPanicClosesTheView(t *testing.T) {
+	f := &fake{panics: true}
+	s, _ := newServer(t, f, api.Config{})
+	recorded(t, call(s, "GET", "/v1/documents/"+knownDigest, ""), http.StatusInternalServerError)
+	f.allClosed(t)
+}
+
 func TestContentTypes(t *testing.T) {
 	s, _ := newServer(t, &fake{}, api.Config{})
 	e := string(envelope(t, map[string]any{"a": 1}))
