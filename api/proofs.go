@@ -34,15 +34,15 @@ func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
 			return nil, false, err
 		}
 		rec, err := v.receipt(e)
-		if err != nil {
-			return nil, false, err
+		if err != nil || w.finality != client.FinalityAttested || rec.Finality == w.finality {
+			return rec, true, err
 		}
-		done, err := w.reached(v, e.Index+1)
-		if done && w.finality == client.FinalityAttested && rec.Finality != w.finality {
+		doc, err := v.Document()
+		if err == nil && len(doc.Regions) == 1 {
 			return nil, false, failf(http.StatusConflict, "The proof is committed, but it cannot be attested: the federation has no other region that could check it. "+
 				"Do not wait for that. `bizra bundle --wait` gets the region's own signature.")
 		}
-		return rec, done, err
+		return rec, false, err
 	})
 }
 

@@ -35,15 +35,6 @@ func (a args) waitFor() (*waitFor, error) {
 	return w, nil
 }
 
-// reached reports whether the first size entries have the wanted finality.
-func (w *waitFor) reached(v view, size int64) (bool, error) {
-	if w.finality != client.FinalityAttested {
-		return true, nil
-	}
-	certified, err := v.CertifiedSize()
-	return certified >= size, err
-}
-
 // readFunc reads one view, and reports whether the wanted finality is reached. Before that, it may return that something does not exist.
 type readFunc func(v view, w *waitFor) (x any, reached bool, err error)
 

@@ -13,6 +13,11 @@ import (
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/certificate"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/internal/testregion"
+	"github.com/bizra/bizra/pci"
 )
 
 // finalityOf reads the finality of a receipt.
@@ -346,4 +351,27 @@ func TestPatterns(t *testing.T) {
 			t.Errorf("%s: %d %s, want %d", target, w.Code, w.Body, status)
 		}
 	}
+}
+
+// TestWaitWhileAlone: a region's own certificate attests nothing. Waiting fails while the region is alone, and goes on once another has joined.
+func TestWaitWhileAlone(t *testing.T) {
+	r := testregion.New(t, testfed.New(1, 1), "a")
+	_, rec := r.Session("alice", "s")
+	seal := r.Seal()
+	r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal)))
+	next := r.Fed.Next(func(d *federation.Document) {
+		d.Regions = append(d.Regions, testfed.New(2, 1).Document.Regions[1])
+		d.Regions[1].Generation = d.Version
+	})
+	adoption := r.Fed.Operator("a", r.Now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = [32]byte{1} })
+	target := "/v1/proofs/" + hexOf(rec.Digest) + "?wait=attested&timeout=5s"
+	inBubble(t, &fake{region: r}, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+		if res, body, _ := ask(t, l, target); res.StatusCode != http.StatusConflict {
+			t.Errorf("alone: %d %s, want 409", res.StatusCode, body)
+		}
+		r.Apply(fsm.EncodeAdopt(r.Now, adoption.Canonical(), next.Document.Canonical()))
+		if res, body, took := ask(t, l, target); res.StatusCode != http.StatusOK || finalityOf(t, body) != client.FinalityCommitted || took < 5*time.Second {
+			t.Errorf("before the new region has signed: %d %s after %v, want a committed receipt after 5s", res.StatusCode, body, took)
+		}
+	})
 }

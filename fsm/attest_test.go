@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/internal/testfed"
@@ -550,5 +551,32 @@ func TestSealsOfAnEarlierDocumentDoNotWait(t *testing.T) {
 	r.attest(fsm.EncodeCertify(seals[0].Number, r.certificate(seals[0])), "")
 	if n, _, err := covering(r.view(), 0); err != nil || n != seals[0].Number {
 		t.Fatalf("the first entry is covered by seal %d: %v", n, err)
+	}
+}
+
+// TestOwnCertificateAttestsNothing: a certificate from the time when the region was alone does not count when another region joins.
+func TestOwnCertificateAttestsNothing(t *testing.T) {
+	r := newRig(t, testfed.New(1, 3))
+	attested := func() int64 {
+		size, err := r.view().AttestedSize()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return size
+	}
+	alone := r.seal("alice")
+	r.attest(fsm.EncodeCertify(alone.Number, r.certificate(alone)), "")
+	r.adopt(r.fed.Next(func(d *federation.Document) {
+		d.Regions = append(d.Regions, testfed.New(2, 3).Document.Regions[1])
+		d.Regions[1].Generation = d.Version
+	}))
+	if size := attested(); size != 0 {
+		t.Errorf("%d entries are attested before the new region has signed anything, want 0", size)
+	}
+	together := r.seal("bob")
+	cosignature := "— " + r.fed.Document.Origin("b") + " AAAAAAAA\n" // the state machine verifies no signatures
+	r.attest(fsm.EncodeCertify(together.Number, append(r.certificate(together), cosignature...)), "")
+	if size := attested(); size != together.Size {
+		t.Errorf("%d entries are attested with the new region's cosignature, want %d", size, together.Size)
 	}
 }

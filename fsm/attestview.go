@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -69,18 +70,14 @@ func (v *View) NewestCertificate() (*Seal, []byte, error) {
 	return seal, note, errors.Join(err1, err2)
 }
 
-// AttestedSize returns the number of entries that other regions have checked. It is 0 in a federation of one region, which signs its
-// certificates alone.
+// AttestedSize returns the number of entries that other regions have checked. It is 0 if the region signed its newest certificate
+// alone, as in a federation of one region. The document in force does not tell, because it may be newer than the certificate.
 func (v *View) AttestedSize() (int64, error) {
-	size, err := v.CertifiedSize()
-	if err != nil || size == 0 {
+	seal, note, err := v.NewestCertificate()
+	if err != nil || bytes.Count(note, []byte("\n— ")) < 2 { // a line for each signature
 		return 0, err
 	}
-	doc, err := v.Document()
-	if err != nil || len(doc.Regions) == 1 {
-		return 0, err
-	}
-	return size, nil
+	return seal.Size, nil
 }
 
 // Certificate returns the certificate of one of this region's seals, or [ErrNotFound] if the seal has none of its own.
