@@ -172,7 +172,7 @@ func TestDataOfEveryAction(t *testing.T) {
 	for action, data := range full {
 		signer := a
 		stateHash := head
-		if strings.HasPrefix(action, "agent.") || action == "region.voter" {
+		if fsm.NeedsOperator(action) {
 			signer, stateHash = op.Sender, ""
 		}
 		try := func(what string, d map[string]any, schema bool) {
@@ -194,6 +194,7 @@ func TestDataOfEveryAction(t *testing.T) {
 			}
 			return d
 		}
+		try("all members", data, false) // otherwise each refusal below could have another cause
 		try("an unknown member", changed("resource", map[string]any{"type": "cpu"}), true)
 		for name := range data {
 			try("no "+name, changed(name, nil), !strings.Contains(" "+optional+" ", " "+name+" ") || action == "session.rollback")
