@@ -78,7 +78,7 @@ type turn struct {
 	CLI      string   `json:"cli"` // session of the CLI
 	Number   int      `json:"number"`
 	Over     bool     `json:"over"`
-	Agent    string   `json:"agent,omitempty"` // agent_id of the last signer
+	Agent    string   `json:"agent,omitempty"` // agent_id of the agent that opens the turn's session
 	Calls    int      `json:"calls,omitempty"`
 	Failed   int      `json:"failed,omitempty"`
 	Unknown  int      `json:"unknown,omitempty"` // calls without a reported result
@@ -272,7 +272,13 @@ func (h *Home) put(ctx context.Context, cli string, fill func(t *turn, i *Item) 
 	if !fill(&t, i) {
 		return nil
 	}
-	t.Agent = i.Agent
+	if i.Session == h.sessionOf(&t) {
+		if t.Agent != "" && t.Agent != i.Agent { // only the agent that opened a session may continue it
+			t.Number++
+			i.Session = h.sessionOf(&t)
+		}
+		t.Agent = i.Agent
+	}
 	items, err := h.list()
 	if err != nil {
 		return err

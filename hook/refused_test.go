@@ -6,6 +6,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/hook/agentcli"
+	"github.com/bizra/bizra/pci"
 )
 
 // TestRefusedInTheCLI answers "No" to the question of Claude Code, which sends no event then.
@@ -18,6 +21,7 @@ func TestRefusedInTheCLI(t *testing.T) {
 		if s := tell(t, h, before); s.decision() != "" {
 			t.Fatalf("%s: %+v", call, s)
 		}
+		flush(t, h) // on a busy machine, the hook may have left the first call's record
 		if err := h.ResolveRefused(t.Context()); err != nil || waiting(t, h) != 0 {
 			t.Errorf("%s has no result yet: %v, %d records", call, err, waiting(t, h))
 		}
@@ -55,5 +59,23 @@ func TestRefusedInTheCLI(t *testing.T) {
 	}
 	if len(ledgers) != 2 || !strings.Contains(fmt.Sprint(ledgers), "suspended refused") || !strings.Contains(fmt.Sprint(ledgers), "suspended blocked") {
 		t.Errorf("the ledger has the results %v", ledgers)
+	}
+}
+
+// Two agent CLIs may use the same id for their sessions. The region refuses a step in the session of another agent.
+func TestTwoCLIsWithOneSessionID(t *testing.T) {
+	n := region(t)
+	h := newHome(t, n.URL)
+	for i, cli := range []string{agentcli.Claude, agentcli.Codex, agentcli.Claude} {
+		call := fmt.Sprint("t", i)
+		tellAs(t, h, cli, bashBefore("s1", call, "ls"))
+		tellAs(t, h, cli, bashAfter("s1", call, "ls", `{"stdout":""}`))
+	}
+	tell(t, h, stop("s1"))
+	flush(t, h)
+	for _, p := range ledger(t, n) {
+		if p.name != pci.Success.String() {
+			t.Errorf("%s in session %s has the code %s, want success", p.action, p.session, p.name)
+		}
 	}
 }
