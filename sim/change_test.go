@@ -170,10 +170,16 @@ func (a *Auditor) forget(region string) {
 	delete(a.sizes, region)
 }
 
-// votes reports whether a region may vote under the document in force.
+// votes reports whether a region may vote under the federation's newest document. One that was down may still use an earlier one.
 func (w *World) votes(name string) (taken bool) {
-	err := w.regions[name][0].Running().Read(func(v *fsm.View) (err error) { taken, err = v.LocksTaken(); return err })
-	return err == nil && taken
+	var doc *federation.Document
+	err := w.regions[name][0].Running().Read(func(v *fsm.View) (err error) {
+		if doc, err = v.Document(); err == nil {
+			taken, err = v.LocksTaken()
+		}
+		return err
+	})
+	return err == nil && taken && doc.Version == w.Fed.Document.Version
 }
 
 // TestFederationChanges: the regions change their document ten times while some of them crash or are cut off. Regions join,

@@ -56,7 +56,7 @@ func TestAdopt(t *testing.T) {
 		t.Errorf("under the old constitution: %+v, %v", refused, err)
 	}
 	agent.PolicyHash = second.Document.Constitution.PolicyHash()
-	for i := 0; l.current().Status().SnapshotIndex <= behind+10; i++ {
+	for i := 0; l.current().Status().SnapshotIndex <= behind+2*maxAppendEntries; i++ { // the leader may have read one message of entries before it cut its log
 		c.submit(l, agent, fmt.Sprintf("s-%d", i))
 		if i > 2000 {
 			t.Fatal("no snapshot")

@@ -242,7 +242,7 @@ func TestRealRegion(t *testing.T) {
 
 	// One voter is down for so long that it needs a snapshot.
 	away, behind := c.takeDown(l)
-	for i := 0; l.current().Status().SnapshotIndex <= behind+10; i++ {
+	for i := 0; l.current().Status().SnapshotIndex <= behind+2*maxAppendEntries; i++ { // the leader may have read one message of entries before it cut its log
 		receipts = append(receipts, c.submit(l, agent, fmt.Sprintf("s-%d", i)))
 		if i > 2000 {
 			t.Fatal("no snapshot")
