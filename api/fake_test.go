@@ -232,7 +232,7 @@ func (f *fake) Ready(context.Context) error { return f.ready }
 // fed has four regions with markets, and a rule against deleting the home.
 var fed = testfed.New(4, 1, testfed.Market, testfed.Unlimited, testfed.Rules)
 
-// known is the proof in entry 7 of every [ledgerOf] that has so many entries.
+// known is the proof that [ledgerOf] puts in entry 7, if the ledger is long enough.
 var (
 	known       = fed.Agent("alice", testregion.Start).Sign("session.open", opening("known"), "", func(d *pci.Draft) { d.Nonce, d.EnvelopeID = [32]byte{7}, knownUUID })
 	knownDigest = hexOf(known.Digest())

@@ -62,7 +62,7 @@ type Machine struct {
 	activity     *activity
 	nonces       nonces
 	names        *names
-	recent       []row // of the newest entries, which names does not have yet, in order
+	recent       []row // rows of the newest entries, in order; not yet stored in names
 	cache        *recordCache
 	sessions     generations // by id: the index of the session's newest entry in 8 bytes, then its record
 	agents       agentCache

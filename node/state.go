@@ -82,7 +82,7 @@ func (s *state) machineConfig() fsm.Config {
 	return fsm.Config{Region: n.home.Identity.Region, Own: n.Document(), Observer: n.metrics.newLayerTimer(), Rules: n.cfg.Rules}
 }
 
-// setCurrent makes a machine with size entries the current one, and updates the node from it.
+// setCurrent makes o the current machine and updates the node from it. size is the number of entries in its ledger.
 func (s *state) setCurrent(o *sharedMachine, size int64) *sharedMachine {
 	o.owner = s
 	s.mu.Lock()

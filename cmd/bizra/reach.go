@@ -27,7 +27,7 @@ const tokenVariable = "BIZRA_TOKEN" //nolint:gosec // the name, not a token
 const (
 	readRetriesMax   = 3
 	submitRetriesMax = 12
-	noticeablePause  = time.Second // the user is told about a pause of this length
+	noticeablePause  = time.Second // tell the user when a retry waits this long
 )
 
 func addNodeFlag(cmd *cobra.Command) {

@@ -91,7 +91,7 @@ func (h userHome) withIndex(ctx context.Context, use func(*activity.Index) error
 	return errors.Join(use(x), x.Close())
 }
 
-// installation is the home of a user who has run `bizra up`, with its hooks and its service.
+// installation is what `bizra up` sets up for a user: the home directory, the hooks and the service.
 type installation struct {
 	userHome
 	records *hook.Home
