@@ -31,6 +31,19 @@ func Check(ctx context.Context, st store.Store, cfg Config, progress Progress) e
 	return errors.Join(err, v.Close(), m.Close())
 }
 
+// CheckApplied is [Check], and also returns the last Raft index that the state has applied.
+func CheckApplied(ctx context.Context, st store.Store, cfg Config, progress Progress) (applied uint64, err error) {
+	if err := Check(ctx, st, cfg, progress); err != nil {
+		return 0, err
+	}
+	m, err := Open(st, cfg)
+	if err != nil {
+		return 0, err
+	}
+	applied, _ = m.AppliedIndex()
+	return applied, m.Close()
+}
+
 func (m *Machine) check(ctx context.Context, v *View, progress Progress) error {
 	es, err := v.entries()
 	if err != nil {

@@ -2,6 +2,9 @@ package fsm
 
 import "errors"
 
+// ErrNoState is returned by a [ViewOpener] that has no state at the moment, for example while a snapshot is installed.
+var ErrNoState = errors.New("the state is being replaced or is closed")
+
 // ViewOpener is a state that can be read, such as a [Machine].
 type ViewOpener interface {
 	View() (*View, error)

@@ -35,7 +35,7 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 		got <- string(text)
 	}))
 	defer receiver.Close()
-	dir := newHomeIn(t, testfed.New(1, 1, testfed.DefaultRules, testfed.Open), "a")
+	dir := testfed.New(1, 1, testfed.DefaultRules, testfed.Open).Home(t, "a", 0)
 	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Activity: filepath.Join(dir, FileActivity), Logs: otlp.Receiver{URL: receiver.URL}, Version: "test"})
 	if err != nil {
 		t.Fatal(err)

@@ -1,13 +1,10 @@
 package node
 
 import (
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -45,42 +42,4 @@ func TestAdvice(t *testing.T) {
 			t.Errorf("%v becomes %q, which should say %q", err, got, c.says)
 		}
 	}
-}
-
-// TestFsckChangesNothing: operators often run fsck as root. The node could not read files that root creates in its home.
-func TestFsckChangesNothing(t *testing.T) {
-	dir, _ := newHome(t)
-	n, err := Start(t.Context(), Config{Home: dir})
-	if err != nil {
-		t.Fatal(err)
-	}
-	awaitReady(t, n)
-	if err := n.Close(); err != nil {
-		t.Fatal(err)
-	}
-	before := contents(t, dir)
-	report, err := Fsck(t.Context(), dir, t.TempDir(), func(string, int64, int64) {})
-	if err != nil || report.Entries == 0 {
-		t.Fatalf("%d entries were checked: %v", report.Entries, err)
-	}
-	if after := contents(t, dir); !maps.Equal(before, after) {
-		t.Errorf("before it the home held\n%v\nand now\n%v", before, after)
-	}
-}
-
-// contents returns the contents of each file in a directory.
-func contents(t *testing.T, dir string) map[string]string {
-	t.Helper()
-	files := map[string]string{}
-	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		text, err := os.ReadFile(path)
-		files[path] = fmt.Sprintf("%d bytes, %x", len(text), sha256.Sum256(text))
-		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
-	return files
 }

@@ -20,7 +20,7 @@ import (
 // and certifies them as soon as the agent signs.
 func TestRegionKeysInAnAgent(t *testing.T) {
 	fed := testfed.New(1, 1, testfed.DefaultRules, testfed.Open)
-	dir := newHomeIn(t, fed, "a")
+	dir := fed.Home(t, "a", 0)
 	for name, key := range map[string]string{FileLogKey: testagent.PublicLine(fed.LogKeys["a"]), FileCosignKey: testagent.PublicLine(fed.Cosign["a"])} {
 		if err := errors.Join(os.Remove(filepath.Join(dir, name)), write(dir, name, key)); err != nil {
 			t.Fatal(err)

@@ -126,7 +126,7 @@ func (s attestViews) Own(fn func(*fsm.View) error) error {
 		if err == nil {
 			return errors.Join(fn(v), v.Close())
 		}
-		if !errors.Is(err, errNoState) {
+		if !errors.Is(err, fsm.ErrNoState) {
 			return err
 		}
 		if err := periodic.Sleep(s.n.ctx, readRetry); err != nil { // until the new snapshot is installed

@@ -85,7 +85,7 @@ func apiError(err error) error {
 		return &api.Unavailable{Reason: "the proof may have been committed: send the same envelope again to find out, which is safe", Err: err}
 	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader), errors.Is(err, region.ErrNotFounded),
 		errors.Is(err, region.ErrClockOff), errors.Is(err, region.ErrClosed), errors.Is(err, region.ErrFailed),
-		errors.Is(err, errNoState), errors.Is(err, errNoLeader), errors.Is(err, errRemoved), errors.Is(err, errLedgerDiffers):
+		errors.Is(err, fsm.ErrNoState), errors.Is(err, errNoLeader), errors.Is(err, errRemoved), errors.Is(err, errLedgerDiffers):
 		return &api.Unavailable{Reason: err.Error(), Err: err}
 	case errors.Is(err, submit.ErrTooLarge):
 		return &pci.Reject{Code: pci.RejectSchema, Detail: err.Error()}

@@ -9,13 +9,14 @@ import (
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 )
 
 // TestAPIErrors checks how the API reports every error of the parts. A request that can be repeated must not look like a fault of the node.
 func TestAPIErrors(t *testing.T) {
 	for _, err := range []error{region.ErrNotCommitted, region.ErrUnknownOutcome, region.ErrNotLeader, region.ErrNotFounded, region.ErrClockOff,
-		region.ErrClosed, region.ErrFailed, errNoState, errNoLeader, errRemoved} {
+		region.ErrClosed, region.ErrFailed, fsm.ErrNoState, errNoLeader, errRemoved} {
 		var un *api.Unavailable
 		if got := apiError(fmt.Errorf("deep: %w", err)); !errors.As(got, &un) || un.Reason == "" {
 			t.Errorf("%v became %v", err, got)

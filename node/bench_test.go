@@ -1,10 +1,7 @@
 package node
 
 import (
-	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
@@ -56,7 +53,7 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 	var join []string
 	for _, r := range fed.Document.Regions {
 		for i := range fed.Nodes[r.Name] {
-			n, err := Start(b.Context(), Config{Home: homeOf(b, fed, r.Name, i), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, Hooks: watch(r.Name)})
+			n, err := Start(b.Context(), Config{Home: fed.Home(b, r.Name, i), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, Hooks: watch(r.Name)})
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -132,25 +129,4 @@ func eventually(b *testing.B, what string, try func() error) {
 	if !check.Within(time.Minute, func() bool { err = try(); return err == nil }) {
 		b.Fatalf("waited for %s: %v", what, err)
 	}
-}
-
-// homeOf makes the home of a founding voter.
-func homeOf(t testing.TB, fed *testfed.Federation, region string, index int) string {
-	t.Helper()
-	dir := t.TempDir()
-	fail := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	for name, key := range map[string]*pci.PrivateKey{FileNodeKey: fed.Nodes[region][index], FileLogKey: fed.LogKeys[region], FileCosignKey: fed.Cosign[region]} {
-		fail(key.Save(filepath.Join(dir, name)))
-	}
-	b, err := json.Marshal(Identity{Version: homeVersion, Name: fmt.Sprintf("%s-%d", region, index+1), Region: region, Role: RoleVoter})
-	fail(err)
-	fail(os.WriteFile(filepath.Join(dir, FileNode), b, 0o600))
-	fail(os.WriteFile(filepath.Join(dir, FileDocument), fed.Document.Canonical(), 0o600))
-	fail(os.WriteFile(filepath.Join(dir, FileFounding), nil, 0o600))
-	return dir
 }

@@ -125,10 +125,10 @@ func (n *Node) votersLeaderFirst() []peer.ID {
 	return ids
 }
 
-func (n *Node) copyFolder(region string) string { return n.home.path(copyFolder(n.Document(), region)) }
+func (n *Node) copyFolder(region string) string { return n.home.Path(CopyFolder(n.Document(), region)) }
 
-// copyFolder returns the folder of a region's copy. Each generation has its own, because it has another ledger.
-func copyFolder(d *federation.Document, region string) string {
+// CopyFolder returns the folder of a region's copy. Each generation has its own, because it has another ledger.
+func CopyFolder(d *federation.Document, region string) string {
 	if r, ok := d.Region(region); ok && r.Generation > 0 {
 		return filepath.Join(folderCopies, fmt.Sprintf("%s@%d%s", region, r.Generation, copySuffix))
 	}
@@ -150,9 +150,9 @@ func (n *Node) restartCopies(was *federation.Document) {
 	now := n.Document()
 	for i := range was.Regions {
 		name := was.Regions[i].Name
-		if folder := copyFolder(was, name); name != n.home.Identity.Region && !sameLedger(was, now, name) {
+		if folder := CopyFolder(was, name); name != n.home.Identity.Region && !sameLedger(was, now, name) {
 			n.certificates.forget(name)
-			if err := n.cfg.Env.RemoveStore(n.home.path(folder)); err != nil {
+			if err := n.cfg.Env.RemoveStore(n.home.Path(folder)); err != nil {
 				n.log.Warn("cannot remove the copy of a ledger that has ended", "region", name, "error", err)
 			}
 		}

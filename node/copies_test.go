@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -22,7 +21,6 @@ import (
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/internal/testregion"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/pci"
 )
 
 func startNode(t *testing.T, dir string, join ...string) *Node {
@@ -53,83 +51,6 @@ func awaitRegion(t *testing.T, n *Node, what string, is func(client.RegionStatus
 		t.Fatalf("waited in vain until %s: %+v, %v", what, last, n.Failure())
 	}
 	return last[0]
-}
-
-// Two regions of one voter each copy each other. After a restart they continue, and they rebuild damaged copies.
-func TestVotersCopyTheOtherRegions(t *testing.T) {
-	fed := testfed.New(2, 1, testfed.Open)
-	homeA, homeB := newHomeIn(t, fed, "a"), newHomeIn(t, fed, "b")
-	a := startNode(t, homeA)
-	defer func() { closeNode(t, a) }()
-	b := startNode(t, homeB, a.Addresses()...)
-	awaitReady(t, a)
-	awaitReady(t, b)
-	agent, opened := fed.Agent("alice", 0), 0
-	submit := func() int64 {
-		t.Helper()
-		opened++
-		agent.NowMillis = time.Now().UnixMilli()
-		proof := agent.Sign("session.open", map[string]any{"region": "a", "session": fmt.Sprint("s", opened)}, "")
-		out, err := a.Submit(t.Context(), [][]byte{proof.Canonical()})
-		if err != nil || out[0].Receipt.Code != pci.Success {
-			t.Fatalf("%+v, %v", out, err)
-		}
-		return out[0].Receipt.Index + 1
-	}
-	has := func(size int64) func(client.RegionStatus) bool {
-		return func(r client.RegionStatus) bool { return r.Following && r.Size >= size && r.LagEntries == 0 }
-	}
-	size := submit()
-	st := awaitRegion(t, b, "b has a's entries", has(size))
-	if st.Region != "a" || st.Reason != "" || st.Blamed != "" || st.AgeMillis > 10_000 {
-		t.Errorf("status: %+v", st)
-	}
-	awaitRegion(t, a, "a has b's entries, though b dialled", has(1))
-	whole, err := b.Status()
-	if err != nil || len(whole.Regions) != 1 {
-		t.Fatalf("%+v, %v", whole, err)
-	}
-
-	closeNode(t, b)
-	size = submit()
-	b = startNode(t, homeB, a.Addresses()...)
-	awaitRegion(t, b, "b has caught up", has(size))
-	if st := b.regionStatus()[0]; st.Rebuilt != 0 {
-		t.Errorf("a sound copy was begun anew: %+v", st)
-	}
-	closeNode(t, b)
-	report, err := FsckCopy(t.Context(), homeB, "a", t.TempDir(), func(string, int64, int64) {})
-	if err != nil || report.Entries != size {
-		t.Errorf("fsck of the copy: %+v, %v", report, err)
-	}
-	for _, region := range []string{"b", "../state", "zz"} {
-		if _, err := FsckCopy(t.Context(), homeB, region, t.TempDir(), func(string, int64, int64) {}); err == nil {
-			t.Errorf("fsck of a copy of %q", region)
-		}
-	}
-
-	folder := filepath.Join(homeB, folderCopies, "a"+copySuffix)
-	tables, err := filepath.Glob(filepath.Join(folder, "MANIFEST-*"))
-	if err != nil || len(tables) == 0 {
-		t.Fatalf("%s holds no store: %v", folder, err)
-	}
-	for _, name := range tables {
-		if err := os.WriteFile(name, []byte("not what was written here"), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	b = startNode(t, homeB, a.Addresses()...)
-	if st := awaitRegion(t, b, "b has copied a anew", has(size)); st.Rebuilt != 1 {
-		t.Errorf("a damaged copy was used: %+v", st)
-	}
-
-	// If attestation cannot read a copy, the copy is checked and the node continues.
-	reading := attestViews{b}.Copy("a", func(*fsm.View) error { return errors.New("checksum mismatch") })
-	size = submit()
-	if st := awaitRegion(t, b, "b follows on", has(size)); reading != nil || st.Rebuilt != 1 || b.Failure() != nil {
-		t.Errorf("%v, %v: %+v", reading, b.Failure(), st)
-	}
-	closeNode(t, b)
 }
 
 func TestAFederationOfOneRegionCopiesNothing(t *testing.T) {
@@ -166,22 +87,9 @@ func TestWhichCopiesAreDiscarded(t *testing.T) {
 // The name of a region must not work as a path, even with dots.
 func TestCopiesStayInTheirFolder(t *testing.T) {
 	for _, region := range []string{".", "..", "...", "eu"} {
-		if got := filepath.Dir(copyFolder(testfed.New(1, 1).Document, region)); got != folderCopies {
+		if got := filepath.Dir(CopyFolder(testfed.New(1, 1).Document, region)); got != folderCopies {
 			t.Errorf("the copy of %q is in %q", region, got)
 		}
-	}
-}
-
-// A member that never joined has no document that could name another region.
-func TestFsckOfACopyBeforeJoining(t *testing.T) {
-	dir := t.TempDir()
-	if err := errors.Join(write(dir, FileNode, `{"v":1,"name":"m","region":"a","role":"member"}`),
-		testfed.Key("member").Save(filepath.Join(dir, FileNodeKey))); err != nil {
-		t.Fatal(err)
-	}
-	_, err := FsckCopy(t.Context(), dir, "b", t.TempDir(), func(string, int64, int64) {})
-	if err == nil || !strings.Contains(err.Error(), "--join") {
-		t.Errorf("got %v, want an error that says how to join", err)
 	}
 }
 
@@ -193,7 +101,7 @@ func TestACopyIsBuiltAnewFromFellows(t *testing.T) {
 	var homes, join []string
 	for _, region := range []string{"b", "a"} {
 		for i := range 3 {
-			homes = append(homes, homeOf(t, fed, region, i))
+			homes = append(homes, fed.Home(t, region, i))
 			nodes = append(nodes, startNode(t, homes[len(homes)-1], join...))
 			join = nodes[0].Addresses()
 		}

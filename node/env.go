@@ -70,13 +70,13 @@ func OSEnv() Env { return osEnv{} }
 
 type osEnv struct{}
 
-func (osEnv) OpenHome(dir string) (*Home, error)        { return lockHome(dir) }
+func (osEnv) OpenHome(dir string) (*Home, error)        { return LockHome(dir) }
 func (osEnv) NewHost(cfg p2p.Config) (host.Host, error) { return p2p.NewHost(cfg) }
 
 func (osEnv) RemoveStore(dir string) error   { return os.RemoveAll(dir) }
 func (osEnv) Registry() *prometheus.Registry { return prometheus.NewRegistry() }
 func (osEnv) Wall() time.Time                { return time.Now() }
-func (osEnv) BookPath(home *Home) string     { return home.path(FilePeers) }
+func (osEnv) BookPath(home *Home) string     { return home.Path(FilePeers) }
 
 func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {

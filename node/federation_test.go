@@ -42,8 +42,8 @@ func TestAlarms(t *testing.T) {
 // TestWhatANodeShowsOfItsFederation runs two regions of one voter each.
 func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	fed := testfed.New(2, 1, testfed.Open)
-	homeB := newHomeIn(t, fed, "b")
-	a := startNode(t, newHomeIn(t, fed, "a"))
+	homeB := fed.Home(t, "b", 0)
+	a := startNode(t, fed.Home(t, "a", 0))
 	defer func() { closeNode(t, a) }()
 	b := startNode(t, homeB, a.Addresses()...)
 	awaitReady(t, a)

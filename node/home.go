@@ -36,9 +36,9 @@ const (
 	FilePeers        = "peers.json"         // address book
 	fileLock         = "lock"               // locked while a node runs
 	filePastDocument = "federation-%d.json" // an earlier version of FileDocument
-	folderFollow     = "follow"             // a member's state
-	folderRestoring  = "restoring"          // the same, while a backup is being restored
-	folderState      = "state"              // a voter's state
+	FolderFollow     = "follow"             // a member's state
+	FolderRestoring  = "restoring"          // the same, while a backup is being restored
+	FolderState      = "state"              // a voter's state
 	folderRaft       = "raft"               // a voter's Raft log and votes
 )
 
@@ -77,8 +77,8 @@ type Home struct {
 // ErrHomeInUse is returned if a node is already running with the home.
 var ErrHomeInUse = errors.New("a node already runs with this home: stop it first, or choose another home")
 
-// lockHome opens a home and locks it, so that no other process can run a node with it.
-func lockHome(dir string) (*Home, error) {
+// LockHome opens a home and locks it, so that no other process can run a node with it.
+func LockHome(dir string) (*Home, error) {
 	h, err := OpenHome(dir)
 	if err == nil {
 		err = CheckOwner(dir)
@@ -86,7 +86,7 @@ func lockHome(dir string) (*Home, error) {
 	if err != nil {
 		return nil, err
 	}
-	h.lock, err = vfs.Default.Lock(h.path(fileLock))
+	h.lock, err = vfs.Default.Lock(h.Path(fileLock))
 	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
 		return nil, fmt.Errorf("open home: %w", err)
 	}
@@ -108,7 +108,8 @@ func InUse(dir string) (bool, error) {
 	return false, lock.Close()
 }
 
-func (h *Home) unlock() error {
+// Unlock releases the lock of [LockHome].
+func (h *Home) Unlock() error {
 	if h.lock == nil {
 		return nil
 	}
@@ -120,7 +121,8 @@ func (h *Home) unlock() error {
 // ErrNoHome is returned for a directory that is not a home.
 var ErrNoHome = errors.New("not a node's home")
 
-func (h *Home) path(name string) string { return filepath.Join(h.Dir, name) }
+// Path returns the path of a file or folder in the home.
+func (h *Home) Path(name string) string { return filepath.Join(h.Dir, name) }
 
 // FillHome copies a home from a read-only folder, such as a mounted secret, unless dir is a home already.
 func FillHome(dir, from string) error {
@@ -162,7 +164,7 @@ func OpenHome(dir string) (*Home, error) {
 	if err := h.checkNotEmptied(); err != nil {
 		return nil, err
 	}
-	b, err := readFile(h.path(FileNode))
+	b, err := readFile(h.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %s has no %s; create one with `bizra federation new` (voters) or `bizra federation invite` (member)", ErrNoHome, dir, FileNode)
 	}
@@ -170,15 +172,15 @@ func OpenHome(dir string) (*Home, error) {
 		return nil, fmt.Errorf("open home: %w", err)
 	}
 	if h.Identity, err = parseIdentity(b); err != nil {
-		return nil, fmt.Errorf("open home: %s: %w", h.path(FileNode), err)
+		return nil, fmt.Errorf("open home: %s: %w", h.Path(FileNode), err)
 	}
-	nodeKey, err := keyfile.Open(h.path(FileNodeKey), nil)
+	nodeKey, err := keyfile.Open(h.Path(FileNodeKey), nil)
 	if err != nil {
 		return nil, fmt.Errorf("open home: %w", err)
 	}
 	var ok bool
 	if h.NodeKey, ok = nodeKey.(*pci.PrivateKey); !ok {
-		return nil, fmt.Errorf("open home: %s must be a private key, because the node needs it for each connection: an SSH agent can only hold the region's keys", h.path(FileNodeKey))
+		return nil, fmt.Errorf("open home: %s must be a private key, because the node needs it for each connection: an SSH agent can only hold the region's keys", h.Path(FileNodeKey))
 	}
 	if err := h.loadOptional(); err != nil {
 		return nil, fmt.Errorf("open home: %w", err)
@@ -192,9 +194,9 @@ func OpenHome(dir string) (*Home, error) {
 // checkNotEmptied looks for empty files, which a power failure can leave shortly after the home was copied.
 func (h *Home) checkNotEmptied() error {
 	for _, name := range []string{FileNode, FileNodeKey, FileLogKey, FileCosignKey, FileDocument} {
-		b, err := readFile(h.path(name))
+		b, err := readFile(h.Path(name))
 		if err == nil && len(bytes.Trim(b, "\x00")) == 0 {
-			return fmt.Errorf("open home: %s is empty, probably after a power failure: restore it from a copy of this home, or replace a voter with `bizra voter replace`", h.path(name))
+			return fmt.Errorf("open home: %s is empty, probably after a power failure: restore it from a copy of this home, or replace a voter with `bizra voter replace`", h.Path(name))
 		}
 	}
 	return nil
@@ -211,14 +213,14 @@ func parseIdentity(text []byte) (id Identity, err error) {
 }
 
 func (h *Home) loadOptional() error {
-	b, err := readFile(h.path(FileDocument))
+	b, err := readFile(h.Path(FileDocument))
 	if err == nil {
 		h.Document, err = federation.Parse(b)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s: %w", h.path(FileDocument), err)
+		return fmt.Errorf("%s: %w", h.Path(FileDocument), err)
 	}
-	h.Invitation, err = readFile(h.path(FileInvitation))
+	h.Invitation, err = readFile(h.Path(FileInvitation))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -228,7 +230,7 @@ func (h *Home) loadOptional() error {
 func (h *Home) check() error {
 	if h.Document == nil {
 		if h.Identity.Role == RoleVoter {
-			return fmt.Errorf("open home: %s is missing, and a voter needs it: copy it from another node of the federation", h.path(FileDocument))
+			return fmt.Errorf("open home: %s is missing, and a voter needs it: copy it from another node of the federation", h.Path(FileDocument))
 		}
 		return nil
 	}
@@ -248,18 +250,18 @@ func (h *Home) Votes() bool {
 	if h.Identity.Role == RoleVoter {
 		return true
 	}
-	_, err := os.Stat(h.path(folderRaft))
+	_, err := os.Stat(h.Path(folderRaft))
 	return err == nil
 }
 
 // SaveDocument writes a new federation document. It keeps the previous one in a file with its version in the name.
 func (h *Home) SaveDocument(d *federation.Document) error {
 	if was := h.Document; was != nil && was.Version != d.Version {
-		if err := durable.Replace(h.path(fmt.Sprintf(filePastDocument, was.Version)), append(was.Canonical(), '\n')); err != nil {
+		if err := durable.Replace(h.Path(fmt.Sprintf(filePastDocument, was.Version)), append(was.Canonical(), '\n')); err != nil {
 			return err
 		}
 	}
-	if err := durable.Replace(h.path(FileDocument), append(d.Canonical(), '\n')); err != nil {
+	if err := durable.Replace(h.Path(FileDocument), append(d.Canonical(), '\n')); err != nil {
 		return err
 	}
 	h.Document = d
@@ -272,7 +274,7 @@ func (h *Home) hasDocument(digest *[32]byte) (bool, error) {
 		return true, nil
 	}
 	for version := h.Document.Version - 1; version > 0; version-- {
-		b, err := readFile(h.path(fmt.Sprintf(filePastDocument, version)))
+		b, err := readFile(h.Path(fmt.Sprintf(filePastDocument, version)))
 		if errors.Is(err, fs.ErrNotExist) {
 			return false, nil
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/activity"
 	"github.com/bizra/bizra/activity/otlp"
 	"github.com/bizra/bizra/api"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/filelimit"
 	"github.com/bizra/bizra/p2p"
@@ -157,7 +158,7 @@ func (n *Node) startActivity() (*activity.Index, error) {
 	work.Go(func() {
 		last := ""
 		x.Follow(n.ctx, n.state, func(err error) {
-			if text := err.Error(); !errors.Is(err, errNoState) && text != last { // it tries again every second
+			if text := err.Error(); !errors.Is(err, fsm.ErrNoState) && text != last { // it tries again every second
 				last = text
 				n.log.Warn("the index of calls is behind the ledger", "error", err)
 			}

@@ -1,4 +1,4 @@
-package node
+package node_test
 
 import (
 	"archive/tar"
@@ -22,6 +22,8 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -75,7 +77,7 @@ func TestKeptHomes(t *testing.T) {
 // keeper is a node with a kept home, and its agent.
 type keeper struct {
 	t     *testing.T
-	n     *Node
+	n     *node.Node
 	agent *testfed.Sender
 }
 
@@ -115,21 +117,21 @@ func (k *keeper) step(session, to, head string) fsm.Receipt {
 	return k.submit(k.sign("session.transition", data, head))
 }
 
-func startKept(t *testing.T, home string) *Node {
+func startKept(t *testing.T, home string) *node.Node {
 	t.Helper()
-	n, err := Start(t.Context(), Config{Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"},
+	n, err := node.Start(t.Context(), node.Config{Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"},
 		Raft: region.Config{SnapshotEntries: 60, TrailingEntries: 20, SealInterval: 100 * time.Millisecond}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	awaitReady(t, n)
+	node.AwaitReady(t, n)
 	return n
 }
 
 // makeKept runs a voter and stores its home. The home has sessions in several states, branches, merges,
 // and a snapshot that truncated the log.
 func makeKept(t *testing.T, archive string) {
-	home, fed := newHome(t)
+	home, fed := node.NewHome(t)
 	k := &keeper{t: t, n: startKept(t, home), agent: fed.Operator("a", 0)}
 	facts := kept{AgentID: "agent-1", Session: "kept"}
 	agent := fed.Agent(facts.AgentID, 0)
@@ -144,7 +146,7 @@ func makeKept(t *testing.T, archive string) {
 		}
 		return r
 	}
-	for i := 0; k.n.ledgerSize() < keptEntries; i++ {
+	for i := 0; k.n.LedgerSize() < keptEntries; i++ {
 		id := fmt.Sprintf("s-%d", i)
 		r := open(id)
 		for _, to := range []string{"active", "computing", "validated", "committed", "active"}[:1+i%5] {
@@ -156,13 +158,13 @@ func makeKept(t *testing.T, archive string) {
 		}
 	}
 	facts.Head = k.step(facts.Session, "active", open(facts.Session).Head).Head
-	if k.n.region.Load().Status().SnapshotIndex == 0 {
+	if k.n.RaftStatus().SnapshotIndex == 0 {
 		t.Fatal("no snapshot was taken: the home would not be worth keeping")
 	}
 	if err := k.n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	report, err := Fsck(t.Context(), home, t.TempDir(), func(string, int64, int64) {})
+	report, err := offline.Fsck(t.Context(), home, t.TempDir(), func(string, int64, int64) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,8 +198,8 @@ func openKept(t *testing.T, archive string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fsck := func() FsckReport {
-		r, err := Fsck(t.Context(), home, t.TempDir(), func(string, int64, int64) {})
+	fsck := func() offline.FsckReport {
+		r, err := offline.Fsck(t.Context(), home, t.TempDir(), func(string, int64, int64) {})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -213,7 +215,7 @@ func openKept(t *testing.T, archive string) {
 
 	n := startKept(t, home)
 	k := &keeper{t: t, n: n, agent: &testfed.Sender{Key: key, AgentID: facts.AgentID, AgentType: pci.AgentPAT,
-		PolicyHash: n.home.Document.Constitution.PolicyHash()}}
+		PolicyHash: n.Document().Constitution.PolicyHash()}}
 	for i, p := range facts.Proofs {
 		outcomes, err := n.Submit(t.Context(), [][]byte{p})
 		if err != nil {

@@ -148,7 +148,7 @@ func (n *Node) startMember() error {
 
 // openMember opens the state and creates its follower. The follower must run with the returned context.
 func (n *Node) openMember(ctx context.Context, suspects []peer.ID, kept bool) (context.Context, *member, error) {
-	state, err := n.state.openMember(n.home.path(folderFollow))
+	state, err := n.state.openMember(n.home.Path(FolderFollow))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -254,7 +254,7 @@ func (n *Node) discardMember(ctx context.Context) (keep bool, err error) {
 			return true, nil //nolint:nilerr // the node is being closed
 		}
 	}
-	return false, n.cfg.Env.RemoveStore(n.home.path(folderFollow))
+	return false, n.cfg.Env.RemoveStore(n.home.Path(FolderFollow))
 }
 
 // compareWithRegion compares the ledger of a member that follows another member with the region's.

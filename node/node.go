@@ -254,7 +254,7 @@ func (n *Node) Close() error {
 		task.Stop()
 	}
 	n.workers.Wait()
-	return errors.Join(err, n.home.unlock())
+	return errors.Join(err, n.home.Unlock())
 }
 
 // Methods for programs that run a node in their own process.

@@ -13,13 +13,7 @@ import (
 func newHome(t *testing.T) (string, *testfed.Federation) {
 	t.Helper()
 	fed := testfed.New(1, 1)
-	return newHomeIn(t, fed, "a"), fed
-}
-
-// newHomeIn makes the home of the only founding voter of a region.
-func newHomeIn(t *testing.T, fed *testfed.Federation, region string) string {
-	t.Helper()
-	return homeOf(t, fed, region, 0)
+	return fed.Home(t, "a", 0), fed
 }
 
 func awaitReady(t *testing.T, n *Node) {

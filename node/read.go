@@ -126,7 +126,7 @@ func (n *Node) checkPrefix(ctx context.Context, v *fsm.View, is ledgerPrefix) er
 	case err != nil:
 		return err
 	case here.total < is.size:
-		return errNoState // the state was replaced in the meantime
+		return fsm.ErrNoState // the state was replaced in the meantime
 	case here.root != is.root:
 		return n.ledgerDiffers(here, is)
 	case here.total == is.total || n.region.Load() != nil:

@@ -34,7 +34,7 @@ func (h *Home) regionKeys(r *federation.Region) (link.RegionKeys, error) {
 		if *k.key != nil && (*k.key).Public() == k.want {
 			continue
 		}
-		path := h.path(KeyFile(k.name, r.KeysSince()))
+		path := h.Path(KeyFile(k.name, r.KeysSince()))
 		key, err := keyfile.Open(path, nil)
 		if errors.Is(err, fs.ErrNotExist) {
 			return h.Keys, fmt.Errorf("a voter needs %s (%w): copy it from the home of another voter, or from the folder in which `bizra federation amend --new-keys` wrote it", path, fs.ErrNotExist)
@@ -103,7 +103,7 @@ func (n *Node) saveRegionKeys(keys link.RegionKeys) error {
 		return err
 	}
 	for name, key := range map[string]pci.Signer{FileLogKey: keys.Log, FileCosignKey: keys.Cosign} {
-		path := n.home.path(KeyFile(name, r.KeysSince()))
+		path := n.home.Path(KeyFile(name, r.KeysSince()))
 		was, err := keyfile.Open(path, nil)
 		if err == nil && was.Public() == key.Public() {
 			continue

@@ -28,7 +28,7 @@ import (
 // that time with the new keys.
 func TestReplayAcrossNewKeys(t *testing.T) {
 	fed := testfed.New(1, 1, testfed.Open, testfed.Unlimited)
-	home := newHomeIn(t, fed, "a")
+	home := fed.Home(t, "a", 0)
 	start := func() *Node {
 		n, err := Start(t.Context(), Config{Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Raft: region.Config{SealInterval: 50 * time.Millisecond}})
 		if err != nil {
@@ -121,7 +121,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 // TestFillHomeCopiesNewKeys: a copy of a home from a mounted secret has the region's present keys.
 func TestFillHomeCopiesNewKeys(t *testing.T) {
 	fed := testfed.New(1, 1)
-	from, dir := newHomeIn(t, fed, "a"), t.TempDir()
+	from, dir := fed.Home(t, "a", 0), t.TempDir()
 	next := fed.Document.Next()
 	log, cosign := testfed.Key("new-log"), testfed.Key("new-cosign")
 	next.SetKeys(&next.Regions[0], log.Public(), cosign.Public())
@@ -150,7 +150,7 @@ func TestFillHomeCopiesNewKeys(t *testing.T) {
 // TestFillHomeOfARegionThatJoined does the same for a region whose first keys have a number, as `bizra federation extend` creates them.
 func TestFillHomeOfARegionThatJoined(t *testing.T) {
 	fed := testfed.New(2, 1, testfed.Later(2), func(d *federation.Document) { d.Regions[0].Generation = 2 })
-	from, dir := newHomeIn(t, fed, "a"), t.TempDir()
+	from, dir := fed.Home(t, "a", 0), t.TempDir()
 	for _, name := range []string{FileLogKey, FileCosignKey} {
 		if err := os.Rename(filepath.Join(from, name), filepath.Join(from, KeyFile(name, 2))); err != nil {
 			t.Fatal(err)
@@ -171,7 +171,7 @@ func TestFillHomeOfARegionThatJoined(t *testing.T) {
 // names it.
 func TestLostRegionKeys(t *testing.T) {
 	fed := testfed.New(2, 1)
-	dir := newHomeIn(t, fed, "a")
+	dir := fed.Home(t, "a", 0)
 	h, err := OpenHome(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -202,7 +202,7 @@ func TestLostRegionKeys(t *testing.T) {
 // They may have signed another one. So the old keys must sign nothing more.
 func TestRecoveredRegionSignsNothing(t *testing.T) {
 	fed := testfed.New(2, 1, testfed.Open, testfed.Unlimited)
-	n, err := Start(t.Context(), Config{Home: newHomeIn(t, fed, "a"), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Raft: region.Config{SealInterval: 50 * time.Millisecond}})
+	n, err := Start(t.Context(), Config{Home: fed.Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Raft: region.Config{SealInterval: 50 * time.Millisecond}})
 	if err != nil {
 		t.Fatal(err)
 	}

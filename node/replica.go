@@ -8,10 +8,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/peerstore"
-	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
@@ -259,20 +256,9 @@ func (n *Node) startDuties(r *region.Region) error {
 	sender := link.KeySender{Host: n.host, Region: n.home.Identity.Region, Read: link.LinearizableReader(r),
 		Keys: n.regionKeys, Configuration: r.Configuration}
 	n.voters.Store(link.NewVoters(link.VotersConfig{Region: r, Read: link.LinearizableReader(r), Stale: n.readStale, Ask: n.asker.Status,
-		SendKeys: sender.SendKeys, Learn: addressRecorder(n.host), Logger: n.log}))
+		SendKeys: sender.SendKeys, Learn: p2p.AddressRecorder(n.host), Logger: n.log}))
 	n.startCopies()
 	return n.startAttest(r)
-}
-
-// addressRecorder returns a function that stores the addresses of a new voter in libp2p's peerstore.
-func addressRecorder(h host.Host) func(peer.ID, []string) {
-	return func(p peer.ID, addresses []string) {
-		for _, a := range addresses {
-			if m, err := ma.NewMultiaddr(a); err == nil { // checked when the entry was made
-				h.Peerstore().AddAddr(p, m, peerstore.TempAddrTTL)
-			}
-		}
-	}
 }
 
 // serveKeys receives the region's keys when this member becomes a voter.
@@ -294,7 +280,7 @@ func (n *Node) raftHome() (link.RaftHome, error) {
 	}
 	r := n.region.Load()
 	if r == nil {
-		_, err := os.Stat(n.home.path(folderRaft))
+		_, err := os.Stat(n.home.Path(folderRaft))
 		if os.IsNotExist(err) {
 			return link.RaftNone, nil
 		}
@@ -315,7 +301,7 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 		n.fail(err) // the store may still be open, so following cannot start again
 		return err
 	}
-	if err := n.cfg.Env.RemoveStore(n.home.path(folderFollow)); err != nil {
+	if err := n.cfg.Env.RemoveStore(n.home.Path(FolderFollow)); err != nil {
 		return err
 	}
 	n.onAdvance(0, true)

@@ -10,16 +10,15 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 )
 
 // viewCloseTimeout is how long closing the state waits for active reads.
 const viewCloseTimeout = 30 * time.Second
 
-// stateMemTableBytes is the size of a memtable of the region's own state. A busy region fills 16 MiB in a second, and
+// StateMemTableBytes is the size of a memtable of the region's own state. A busy region fills 16 MiB in a second, and
 // most of these records are overwritten or deleted within seconds. Copies of other regions have smaller memtables.
-const stateMemTableBytes = 64 << 20
+const StateMemTableBytes = 64 << 20
 
 // state holds the current state machine. Raft replaces it with a snapshot; the old store stays open until its views are closed.
 type state struct {
@@ -44,11 +43,9 @@ type readableMachine interface {
 	Close() error
 }
 
-var errNoState = errors.New("the state is being replaced or is closed")
-
 // open opens a voter's state and makes it the current one.
 func (s *state) open(dir string) (*sharedMachine, error) {
-	st, err := s.node.cfg.Env.OpenStore(dir, s.storeOptions(stateMemTableBytes))
+	st, err := s.node.cfg.Env.OpenStore(dir, s.storeOptions(StateMemTableBytes))
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +96,7 @@ func (s *state) acquire() (*sharedMachine, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current == nil {
-		return nil, errNoState
+		return nil, fsm.ErrNoState
 	}
 	s.current.views.Add(1)
 	return s.current, nil
@@ -161,10 +158,10 @@ func (s *state) View() (*fsm.View, error) {
 	return v, nil
 }
 
-// View opens a view. The store stays open until the view is closed.
 // Changed returns a channel that is closed when the ledger changes.
 func (s *state) Changed() <-chan struct{} { return s.node.feed.Changed() }
 
+// View opens a view. The store stays open until the view is closed.
 func (o *sharedMachine) View() (*fsm.View, error) { return o.owner.View() }
 
 // verify checks a state that another voter has sent, before it is installed.
@@ -175,19 +172,6 @@ func (s *state) verify(ctx context.Context, dir string, progress fsm.Progress) (
 	}
 	cfg := s.machineConfig()
 	cfg.Observer = nil
-	applied, err = checkState(ctx, st, cfg, progress)
+	applied, err = fsm.CheckApplied(ctx, st, cfg, progress)
 	return applied, errors.Join(err, st.Close())
-}
-
-// checkState verifies a state and returns its last Raft index.
-func checkState(ctx context.Context, st store.Store, cfg fsm.Config, progress fsm.Progress) (applied uint64, err error) {
-	if err := fsm.Check(ctx, st, cfg, progress); err != nil {
-		return 0, err
-	}
-	m, err := fsm.Open(st, cfg)
-	if err != nil {
-		return 0, err
-	}
-	applied, _ = m.AppliedIndex()
-	return applied, m.Close()
 }

@@ -157,7 +157,7 @@ func (n *Node) ledgerStatus(l *client.LedgerStatus) error {
 // readIfOpen calls fn with the node's state, unless the state is being replaced.
 func (n *Node) readIfOpen(fn func(*fsm.View) error) error {
 	err := n.Read(fn)
-	if errors.Is(err, errNoState) {
+	if errors.Is(err, fsm.ErrNoState) {
 		return nil
 	}
 	return err

@@ -23,7 +23,7 @@ import (
 // founding voters. They may all be gone, or none of them may lead.
 func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	fed := testfed.New(1, 1)
-	home := homeOf(t, fed, "a", 0)
+	home := fed.Home(t, "a", 0)
 	leader := p2p.PeerID(testfed.Key("a leader that is no founder").Public())
 	identity, err := json.Marshal(Identity{Version: homeVersion, Name: "a-2", Region: "a", Role: RoleMember})
 	if err != nil {
@@ -85,7 +85,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 		if i > 0 {
 			join = nodes[0].Addresses()
 		}
-		nodes = append(nodes, startNode(t, homeOf(t, fed, "a", i), join...))
+		nodes = append(nodes, startNode(t, fed.Home(t, "a", i), join...))
 	}
 	for _, n := range nodes {
 		awaitReady(t, n)
@@ -151,7 +151,7 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 	var homes []string
 	var nodes []*Node
 	for i := range 3 {
-		homes = append(homes, homeOf(t, fed, "a", i))
+		homes = append(homes, fed.Home(t, "a", i))
 		var join []string
 		if i > 0 {
 			join = nodes[0].Addresses()

@@ -14,7 +14,7 @@ import (
 func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 	const nobody = "/ip4/127.0.0.1/tcp/1"
 	fed := testfed.New(1, 3, func(d *federation.Document) { d.Regions[0].Voters[1].Addresses = []string{nobody} })
-	n, err := Start(t.Context(), Config{Home: homeOf(t, fed, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+	n, err := Start(t.Context(), Config{Home: fed.Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
 	}

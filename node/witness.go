@@ -127,7 +127,7 @@ func (w *witnesses) ask(ctx context.Context, x *witness) error {
 	for range 2 {
 		// The view is closed before the request, because a witness may answer slowly.
 		n, err := fsm.Query(w.state, func(v *fsm.View) (*witnessRequest, error) { return w.newest(v, x) })
-		if errors.Is(err, errNoState) {
+		if errors.Is(err, fsm.ErrNoState) {
 			return nil
 		}
 		if err != nil || n == nil {

@@ -6,7 +6,9 @@ import (
 	"slices"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/peerstore"
 	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
@@ -204,4 +206,15 @@ func abbreviate(text string) string {
 		return text
 	}
 	return text[:abbreviatedBytes] + "…"
+}
+
+// AddressRecorder returns a function that stores the addresses of a voter in the host's peerstore.
+func AddressRecorder(h host.Host) func(peer.ID, []string) {
+	return func(p peer.ID, addresses []string) {
+		for _, a := range addresses {
+			if m, err := ma.NewMultiaddr(a); err == nil { // checked when the entry was made
+				h.Peerstore().AddAddr(p, m, peerstore.TempAddrTTL)
+			}
+		}
+	}
 }

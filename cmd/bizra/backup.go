@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -145,7 +145,7 @@ func runRestore(cmd *cobra.Command, args []string) error {
 		}
 	}
 	bar := newProgress(cmd, "restoring", -1, false)
-	report, err := node.Restore(cmd.Context(), home, from, bar.of)
+	report, err := offline.Restore(cmd.Context(), home, from, bar.of)
 	bar.done()
 	if err != nil {
 		return err

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/offline"
 )
 
 func newFsckCommand() *cobra.Command {
@@ -26,11 +26,11 @@ func runFsck(cmd *cobra.Command, _ []string) (err error) {
 	bar := newProgress(cmd, "checking", 100, false)
 	scratch, region := textFlag(cmd, "scratch"), textFlag(cmd, "copy")
 	progress := func(_ string, done, total int64) { bar.at(100 * done / max(total, 1)) }
-	var report node.FsckReport
+	var report offline.FsckReport
 	if region == "" {
-		report, err = node.Fsck(cmd.Context(), home, scratch, progress)
+		report, err = offline.Fsck(cmd.Context(), home, scratch, progress)
 	} else {
-		report, err = node.FsckCopy(cmd.Context(), home, region, scratch, progress)
+		report, err = offline.FsckCopy(cmd.Context(), home, region, scratch, progress)
 	}
 	bar.done()
 	if err != nil {

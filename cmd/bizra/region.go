@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -98,7 +99,7 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 	if !pci.DecodeHex(keeps.Root[:], root) {
 		return fmt.Errorf("the node sent an invalid root for the first %d entries of its ledger: %q", keeps.Entries, root)
 	}
-	next, err := home.Readmission(inForce, keeps, listFlag(cmd, "address"))
+	next, err := offline.Readmission(home, inForce, keeps, listFlag(cmd, "address"))
 	if err == nil {
 		err = writeDocument(out, next)
 	}
@@ -129,7 +130,7 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 		texts = backup.Dir(from).Texts()
 	}
 	note(cmd, "asking the other nodes of the region what they have")
-	r, err := node.OpenRecovery(cmd.Context(), node.RecoveryConfig{Home: dir, Join: listFlag(cmd, "join"), Texts: texts, Log: log})
+	r, err := offline.OpenRecovery(cmd.Context(), offline.RecoveryConfig{Home: dir, Join: listFlag(cmd, "join"), Texts: texts, Log: log})
 	if err != nil {
 		return err
 	}
@@ -158,7 +159,7 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 }
 
 // describeRecovery prints the state from which the region would continue.
-func describeRecovery(out io.Writer, r *node.RecoveryReport) error {
+func describeRecovery(out io.Writer, r *offline.RecoveryReport) error {
 	w := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
 	fmt.Fprintf(w, "region\t%s of %s\n", r.Region, r.Federation)
 	fmt.Fprintf(w, "continues with\t%d entries, the last of %s\n", r.Entries, r.LogTime)

@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -161,7 +162,7 @@ func Check(ctx context.Context, home, scratch string, acked []Acked) error {
 	if err := n.Close(); err != nil {
 		return err
 	}
-	report, err := node.Fsck(ctx, home, scratch, func(string, int64, int64) {})
+	report, err := offline.Fsck(ctx, home, scratch, func(string, int64, int64) {})
 	if err != nil {
 		return err
 	}

@@ -1,18 +1,16 @@
-package node
+package offline
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 
-	"github.com/bizra/bizra/client/audit"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/node"
 )
 
 // FsckReport is the result of [Fsck].
@@ -27,7 +25,7 @@ type FsckReport struct {
 // disk. The node must not be running. Fsck does not change the home; it writes to a temporary directory below
 // scratch.
 func Fsck(ctx context.Context, home, scratch string, progress fsm.Progress) (report FsckReport, err error) {
-	h, err := OpenHome(home)
+	h, err := node.OpenHome(home)
 	if err != nil {
 		return report, err
 	}
@@ -38,17 +36,17 @@ func Fsck(ctx context.Context, home, scratch string, progress fsm.Progress) (rep
 	case half:
 		return report, fmt.Errorf("fsck: %s has a snapshot that is only partly installed: start its node once to complete it, then check again", home)
 	}
-	report.Folder = h.path(folderState)
+	report.Folder = h.Path(node.FolderState)
 	if !h.Votes() {
-		report.Folder = h.path(folderFollow)
+		report.Folder = h.Path(node.FolderFollow)
 	}
 	err = report.fsck(ctx, fsm.Config{Region: h.Identity.Region, Own: h.Document}, scratch, progress)
 	return report, err
 }
 
-// FsckCopy checks the copy of another region's ledger in the same way. A damaged copy may be deleted; the node makes another.
+// FsckCopy is [Fsck] for the copy of another region's ledger. A damaged copy may be deleted; the node makes another.
 func FsckCopy(ctx context.Context, home, regionName, scratch string, progress fsm.Progress) (report FsckReport, err error) {
-	h, err := OpenHome(home)
+	h, err := node.OpenHome(home)
 	if err != nil {
 		return report, err
 	}
@@ -58,7 +56,7 @@ func FsckCopy(ctx context.Context, home, regionName, scratch string, progress fs
 	if _, known := h.Document.Region(regionName); !known || regionName == h.Identity.Region {
 		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no copy of it", regionName, home)
 	}
-	report.Home, report.Folder = home, h.path(copyFolder(h.Document, regionName))
+	report.Home, report.Folder = home, h.Path(node.CopyFolder(h.Document, regionName))
 	err = report.fsck(ctx, fsm.Config{Region: regionName, Own: h.Document}, scratch, progress)
 	return report, err
 }
@@ -85,42 +83,11 @@ func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch stri
 		return err
 	}
 	defer func() { err = errors.Join(err, again.Close()) }()
-	if report.Applied, err = checkState(ctx, st, cfg, progress); err != nil {
+	if report.Applied, err = fsm.CheckApplied(ctx, st, cfg, progress); err != nil {
 		return fmt.Errorf("fsck: %w", err)
 	}
 	if report.Rederived, err = fsm.Rederive(ctx, st, again, cfg, progress); err != nil {
 		return fmt.Errorf("fsck: %w", err)
 	}
 	return nil
-}
-
-// Restore executes every entry of a backup, and makes the result the state of a new member. The member can then follow its region,
-// or the region can continue with it ([OpenRecovery]). If Restore is interrupted, the next call continues.
-func Restore(ctx context.Context, dir string, backup audit.Source, progress func(done, total int64)) (report audit.Report, err error) {
-	home, err := lockHome(dir)
-	if err != nil {
-		return report, err
-	}
-	defer func() { err = errors.Join(err, home.unlock()) }()
-	if home.Votes() {
-		return report, fmt.Errorf("restore: %s is the home of a voter. A voter from a backup could vote twice: restore into the home of a new member", dir)
-	}
-	if _, err := os.Stat(home.path(folderFollow)); !errors.Is(err, os.ErrNotExist) {
-		return report, errors.Join(err, fmt.Errorf("restore: %s has a ledger already: restore into a new home", dir))
-	}
-	st, err := pebblestore.Open(home.path(folderRestoring), pebblestore.Options{Series: fsm.Series(), MemTableBytes: stateMemTableBytes, Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		return report, fmt.Errorf("restore: %w", err)
-	}
-	report, err = audit.Run(ctx, audit.Config{Source: backup, Store: st, Document: home.Document, Progress: progress})
-	if err == nil && report.Region != home.Identity.Region {
-		err = fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q", report.Region, dir, home.Identity.Region)
-	}
-	if err := errors.Join(err, st.Sync(), st.Close()); err != nil {
-		return report, err
-	}
-	if err := os.Rename(home.path(folderRestoring), home.path(folderFollow)); err != nil {
-		return report, fmt.Errorf("restore: %w", err)
-	}
-	return report, durable.SyncDirs(dir)
 }

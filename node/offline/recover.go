@@ -1,11 +1,10 @@
-package node
+package offline
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"maps"
 	"os"
@@ -26,7 +25,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -37,7 +36,7 @@ var ErrMajorityAlive = errors.New("the region still has a majority of its voters
 const (
 	recoveryAskTimeout = 3 * time.Second // for one node
 	recoveryAsksMax    = 16              // at the same time
-	recoveryTriesMax   = 8               // to append the entry with which the region continues; due entries come first
+	recoveryTriesMax   = 8               // to append the recovery entry; the state machine may append due entries first
 )
 
 // RecoveryConfig says which home the region continues with.
@@ -49,18 +48,17 @@ type RecoveryConfig struct {
 	Log   *slog.Logger
 }
 
-// Recovery begins a new generation of a region that has lost most of its disks, with one surviving voter, or with a
-// member if no voter is left. The survivor's node must not be running. The home does not change before
-// [Recovery.Commit].
+// Recovery begins a new generation of a region that has lost most of its disks. It uses the home of one surviving
+// voter, or of a member if no voter is left. The home does not change before [Recovery.Commit].
 type Recovery struct {
-	home    *Home
+	home    *node.Home
 	raft    *region.Recovery
 	host    host.Host
 	store   store.Store
 	machine *fsm.Machine
 	log     *slog.Logger
 	texts   string
-	closers closers
+	closers []func() error // in the order in which the parts were opened
 
 	cosigners []pci.Signer // further operators who must sign
 
@@ -98,11 +96,11 @@ type RecoveryNode struct {
 // OpenRecovery copies the home's state, adds entries that only other nodes have, and creates the report.
 func OpenRecovery(ctx context.Context, cfg RecoveryConfig) (r *Recovery, err error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	home, err := lockHome(cfg.Home)
+	home, err := node.LockHome(cfg.Home)
 	if err != nil {
 		return nil, err
 	}
-	r = &Recovery{home: home, log: cfg.Log, texts: cfg.Texts, closers: closers{home.unlock}}
+	r = &Recovery{home: home, log: cfg.Log, texts: cfg.Texts, closers: []func() error{home.Unlock}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(fmt.Errorf("recover the region: %w", err), r.Close())
@@ -131,20 +129,20 @@ func (r *Recovery) open() (err error) {
 	if r.home.Votes() {
 		r.raft, err = region.OpenRecovery(r.home.Dir, id, copyStore, r.log)
 	} else {
-		r.raft, err = region.OpenMemberRecovery(r.home.Dir, r.home.path(folderFollow), id, copyStore, r.log)
+		r.raft, err = region.OpenMemberRecovery(r.home.Dir, r.home.Path(node.FolderFollow), id, copyStore, r.log)
 	}
 	if err != nil {
 		return err
 	}
-	r.closers.add(r.raft.Close)
+	r.closers = append(r.closers, r.raft.Close)
 	if r.store, err = pebblestore.Open(r.raft.Dir, pebblestore.Options{Series: fsm.Series(), Logger: r.log}); err != nil {
 		return err
 	}
-	r.closers.add(r.store.Close)
+	r.closers = append(r.closers, r.store.Close)
 	if r.machine, err = fsm.Open(r.store, fsm.Config{Region: r.home.Identity.Region, Own: r.home.Document}); err != nil {
 		return err
 	}
-	r.closers.add(r.machine.Close)
+	r.closers = append(r.closers, r.machine.Close)
 	r.Report.Own = r.machine.Size()
 	if r.Report.Own == 0 {
 		return errors.New("this home has no ledger to continue with")
@@ -166,7 +164,7 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 	if r.host, err = p2p.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
 		return err
 	}
-	r.closers.add(r.host.Close)
+	r.closers = append(r.closers, r.host.Close)
 	asker := link.Asker{Host: r.host, Region: r.home.Identity.Region, Timeout: recoveryAskTimeout, OnStatus: func(peer.ID, *link.NodeStatus) {}}
 	voters, err := r.findNodes(join)
 	if err != nil {
@@ -240,7 +238,7 @@ func (r *Recovery) findNodes(join []string) (voters int, err error) {
 		return 0, err
 	}
 	own, _ := r.home.Document.Region(r.home.Identity.Region)
-	learn := addressRecorder(r.host)
+	learn := p2p.AddressRecorder(r.host)
 	for _, voter := range active {
 		id := p2p.PeerID(voter.NodeKey)
 		learn(id, voter.Addresses)
@@ -260,7 +258,7 @@ func (r *Recovery) findNodes(join []string) (voters int, err error) {
 	case r.Report.Survivor == "":
 		return 0, errors.New("this node is no longer a voter of its region: recover the region on a voter")
 	}
-	book, foreign := p2p.OpenAddressBook(r.home.path(FilePeers), r.log), slices.Concat(slices.Collect(maps.Values(r.otherRegions()))...)
+	book, foreign := p2p.OpenAddressBook(r.home.Path(node.FilePeers), r.log), slices.Concat(slices.Collect(maps.Values(r.otherRegions()))...)
 	for _, id := range book.Peers() {
 		at.AddAddrs(id, book.Addresses(id), peerstore.TempAddrTTL)
 		if !slices.Contains(foreign, id) {
@@ -301,7 +299,7 @@ func (r *Recovery) fetchEntries(ctx context.Context) {
 
 // otherRegions returns the founding voters of the other regions, and adds their addresses to the host.
 func (r *Recovery) otherRegions() map[string][]peer.ID {
-	voters, learn := map[string][]peer.ID{}, addressRecorder(r.host)
+	voters, learn := map[string][]peer.ID{}, p2p.AddressRecorder(r.host)
 	for _, other := range r.home.Document.Regions {
 		for _, v := range other.Voters {
 			if id := p2p.PeerID(v.NodeKey); other.Name != r.home.Identity.Region {
@@ -331,7 +329,7 @@ func (r *Recovery) updateReport() error {
 	if len(doc.Regions) == 1 {
 		r.Report.Generation = doc.Version + 1
 	}
-	r.Report.Entries, r.Report.Root, r.Report.LogTime = r.machine.Size(), fmt.Sprintf("%x", root[:]), instant(time.UnixMilli(v.LogTimeMillis()))
+	r.Report.Entries, r.Report.Root, r.Report.LogTime = r.machine.Size(), fmt.Sprintf("%x", root[:]), time.UnixMilli(v.LogTimeMillis()).UTC().Format(time.RFC3339)
 	return errors.Join(err, v.Close())
 }
 
@@ -339,13 +337,13 @@ func (r *Recovery) updateReport() error {
 // If the region needs several operators, the others must be in cosigners.
 //
 // If the federation has only one region, the entry also begins its next generation, with new keys. Otherwise, the region signs nothing
-// until the other regions adopt the document of [Home.Readmission].
+// until the other regions adopt the document of [Readmission].
 func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners ...pci.Signer) error {
 	r.cosigners = cosigners
 	var next *federation.Document // nil if the other regions choose it
 	if r.Report.Generation > 0 {
 		var err error
-		if next, err = r.home.nextGeneration(r.machine.InForce()); err != nil {
+		if next, err = nextGeneration(r.home, r.machine.InForce()); err != nil {
 			return err
 		}
 	}
@@ -383,75 +381,16 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 	if err := r.raft.Install(applied); err != nil {
 		return err
 	}
-	return os.RemoveAll(r.home.path(folderFollow))
+	return os.RemoveAll(r.home.Path(node.FolderFollow))
 }
 
-// nextGeneration creates the next version of a federation document, in which the home's region continues its ledger as its next generation.
-// It saves the region's new keys in the home. They are used as soon as the document is in force.
-func (h *Home) nextGeneration(was *federation.Document) (*federation.Document, error) {
-	next := was.Next()
-	own, ok := next.Region(h.Identity.Region)
-	if !ok {
-		return nil, fmt.Errorf("region %s is no longer part of the federation: add it with `bizra federation extend`", h.Identity.Region)
-	}
-	own.Generation, own.Keeps, own.FormerLogKeys = next.Version, federation.Kept{}, nil
-	for name, public := range map[string]*federation.Key{FileLogKey: &own.LogKey, FileCosignKey: &own.CosignKey} {
-		path := h.path(KeyFile(name, own.Generation))
-		key, err := keyfile.Open(path, nil) // exists after an earlier attempt, or if the operator has created it
-		if errors.Is(err, fs.ErrNotExist) {
-			key, err = newKey(path)
-		}
-		if err != nil {
-			return nil, err
-		}
-		*public = key.Public()
-	}
-	if err := next.Check(); err != nil {
-		return nil, err
-	}
-	return next, nil
-}
-
-// Readmission creates the next version of a federation document, in which a region returns after it lied or was recovered.
-// The region continues the ledger of this home's voter and keeps the given entries. addresses are those of this voter for other regions.
-// If there are none, those in the document stay.
-func (h *Home) Readmission(inForce *federation.Document, keeps federation.Kept, addresses []string) (*federation.Document, error) {
-	if !h.Votes() {
-		return nil, fmt.Errorf("%s is the home of a member: use that of a voter. If the region has none left, run `bizra region recover` first", h.Dir)
-	}
-	next, err := h.nextGeneration(inForce)
-	if err != nil {
-		return nil, err
-	}
-	own, _ := next.Region(h.Identity.Region)
-	self := federation.Voter{Name: h.Identity.Name, NodeKey: h.NodeKey.Public(), Addresses: addresses}
-	for _, v := range own.Voters {
-		if v.NodeKey == self.NodeKey && len(addresses) == 0 {
-			self.Addresses = v.Addresses
-		}
-	}
-	own.Keeps, own.Voters = keeps, []federation.Voter{self}
-	if err := cmp.Or(next.Check(), inForce.CheckSuccessor(next)); err != nil {
-		return nil, err
-	}
-	return next, nil
-}
-
-func newKey(path string) (pci.Signer, error) {
-	key, err := pci.GenerateKey()
-	if err == nil {
-		err = key.Save(path)
-	}
-	return key, err
-}
-
-// begin appends the entry with which the region continues, and returns the index of its command. If due entries are
-// appended first, it tries again, because the entry names the previous ones.
+// begin appends the recovery entry, and returns the index of its command. The entry contains the ledger's size and
+// root, so begin signs it again if the state machine appends due entries first.
 func (r *Recovery) begin(next *federation.Document, operator client.Sender) (applied uint64, err error) {
 	survivor := federation.Key(r.home.NodeKey.Public())
 	var last fsm.Receipt
 	for range recoveryTriesMax {
-		if err := errors.Join(r.takePlace(survivor, operator), r.updateReport()); err != nil {
+		if err := errors.Join(r.replaceLostVoter(survivor, operator), r.updateReport()); err != nil {
 			return 0, err
 		}
 		data := map[string]any{"survivor": survivor.String(), "entries": r.Report.Entries, "root": r.Report.Root}
@@ -477,8 +416,8 @@ func (r *Recovery) begin(next *federation.Document, operator client.Sender) (app
 	return 0, fmt.Errorf("the entry with which the region continues is refused: %s", last.Message())
 }
 
-// takePlace makes a member a voter in place of a lost one.
-func (r *Recovery) takePlace(survivor federation.Key, operator client.Sender) error {
+// replaceLostVoter makes a member a voter in place of a lost one.
+func (r *Recovery) replaceLostVoter(survivor federation.Key, operator client.Sender) error {
 	if r.replaces == (federation.Key{}) {
 		return nil
 	}
@@ -529,4 +468,10 @@ func (r *Recovery) apply(command []byte) (index uint64, rec fsm.Receipt, err err
 }
 
 // Close ends the recovery. Without [Recovery.Commit], nothing has changed.
-func (r *Recovery) Close() error { return r.closers.close() }
+func (r *Recovery) Close() (err error) {
+	for _, closePart := range slices.Backward(r.closers) {
+		err = errors.Join(err, closePart())
+	}
+	r.closers = nil
+	return err
+}

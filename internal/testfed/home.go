@@ -1,0 +1,33 @@
+package testfed
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+// tester is a part of testing.TB. Programs import this package too, so it does not import package testing.
+type tester interface {
+	Helper()
+	TempDir() string
+	Fatal(args ...any)
+}
+
+// Home creates the home of a founding voter in a temporary folder. It repeats the file names of package node, whose tests import this one.
+func (f *Federation) Home(t tester, region string, index int) string {
+	t.Helper()
+	dir := t.TempDir()
+	identity := fmt.Appendf(nil, `{"v":1,"name":"%s-%d","region":%q,"role":"voter"}`, region, index+1, region)
+	if err := errors.Join(
+		f.Nodes[region][index].Save(filepath.Join(dir, "node.key")),
+		f.LogKeys[region].Save(filepath.Join(dir, "region-log.key")),
+		f.Cosign[region].Save(filepath.Join(dir, "region-cosign.key")),
+		os.WriteFile(filepath.Join(dir, "node.json"), identity, 0o600),
+		os.WriteFile(filepath.Join(dir, "federation.json"), f.Document.Canonical(), 0o600),
+		os.WriteFile(filepath.Join(dir, "founding"), nil, 0o600),
+	); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
