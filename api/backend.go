@@ -46,8 +46,8 @@ type Backend interface {
 	Texts(first, last, bytesMax int64) (records []textstore.Record, next int64, err error)
 	// ProveSession proves the newest certified state of a session, as [fsm.Machine.ProveCertified] does.
 	ProveSession(id string) (*fsm.SessionProof, error)
-	// Document returns a federation document that the ledger of any region names, or nil.
-	Document(digest [32]byte) []byte
+	// Document returns a federation document that the ledger of any region names, or [fsm.ErrNotFound].
+	Document(digest [32]byte) ([]byte, error)
 	// Witnessed returns the signature lines of outside witnesses for the text of a checkpoint.
 	Witnessed(body []byte) [][]byte
 	// The following methods only use this node's own knowledge.

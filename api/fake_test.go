@@ -195,14 +195,14 @@ func (f *fake) ProveSession(id string) (*fsm.SessionProof, error) {
 	return f.current().Machine.ProveCertified(id)
 }
 
-func (f *fake) Document(digest [32]byte) []byte {
+func (f *fake) Document(digest [32]byte) ([]byte, error) {
 	if f.panics {
 		panic("a bug")
 	}
 	if hexOf(digest) != knownDigest {
-		return nil
+		return nil, fsm.ErrNotFound
 	}
-	return []byte(`{"version":3}`)
+	return []byte(`{"version":3}`), nil
 }
 
 // Witnessed returns the signature of a witness.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/certificate"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 )
 
@@ -47,9 +46,9 @@ func (s *Server) checkpoint(r *http.Request, _ args) (*reply, error) {
 func (s *Server) document(r *http.Request, a args) (*reply, error) {
 	return s.workView(r.Context(), Stale, func(context.Context, view) (*reply, error) {
 		digest, _ := a.digest()
-		text := s.backend.Document(digest)
-		if text == nil {
-			return nil, fsm.ErrNotFound
+		text, err := s.backend.Document(digest)
+		if err != nil {
+			return nil, err
 		}
 		return &reply{status: http.StatusOK, media: client.MediaJSON, body: text, header: cached(cacheForEver)}, nil
 	})

@@ -121,7 +121,10 @@ func (b backend) ProveSession(id string) (*fsm.SessionProof, error) {
 	return o.machine.ProveCertified(id)
 }
 
-func (b backend) Document(digest [32]byte) []byte { return b.n.documentText(digest) }
+func (b backend) Document(digest [32]byte) ([]byte, error) {
+	text, err := b.n.chooser.Ledgers.DocumentText(digest)
+	return text, apiError(err)
+}
 
 func (b backend) Witnessed(body []byte) [][]byte { return b.n.witnesses.lines(body) }
 

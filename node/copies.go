@@ -150,7 +150,7 @@ func (n *Node) restartCopies(was *federation.Document) {
 	now := n.Document()
 	for i := range was.Regions {
 		name := was.Regions[i].Name
-		if folder := CopyFolder(was, name); name != n.home.Identity.Region && !sameLedger(was, now, name) {
+		if folder := CopyFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
 			n.certificates.forget(name)
 			if err := n.cfg.Env.RemoveStore(n.home.Path(folder)); err != nil {
 				n.log.Warn("cannot remove the copy of a ledger that has ended", "region", name, "error", err)
@@ -160,14 +160,8 @@ func (n *Node) restartCopies(was *federation.Document) {
 	n.startCopies()
 }
 
-func sameLedger(a, b *federation.Document, name string) bool {
-	x, ok1 := a.Region(name)
-	y, ok2 := b.Region(name)
-	return ok1 && ok2 && x.Generation == y.Generation
-}
-
 func sameLedgers(a, b *federation.Document) bool {
-	return len(a.Regions) == len(b.Regions) && !slices.ContainsFunc(a.Regions, func(r federation.Region) bool { return !sameLedger(a, b, r.Name) })
+	return len(a.Regions) == len(b.Regions) && !slices.ContainsFunc(a.Regions, func(r federation.Region) bool { return !a.SameLedger(b, r.Name) })
 }
 
 func (n *Node) openCopy(region string) (follow.CopyReplica, error) {

@@ -231,7 +231,7 @@ func (b backend) Changed() <-chan struct{} { return b.n.feed.Changed() }
 // FederationStatus returns this node's knowledge about the next federation document.
 func (b backend) FederationStatus(context.Context) (*client.FederationStatus, error) {
 	n := b.n
-	f, versions, err := n.choices()
+	f, err := n.chooser.Ledgers.Federation()
 	if err != nil {
 		return nil, apiError(err)
 	}
@@ -241,7 +241,7 @@ func (b backend) FederationStatus(context.Context) (*client.FederationStatus, er
 		reasons[r.Region] = r.Reason
 	}
 	for _, listed := range f.Document.Regions {
-		r := client.FederationRegion{Region: listed.Name, Version: versions[listed.Name], Reason: reasons[listed.Name]}
+		r := client.FederationRegion{Region: listed.Name, Version: f.Versions[listed.Name], Reason: reasons[listed.Name]}
 		if r.Version == 0 && r.Reason == "" {
 			r.Reason = "this node has no copy of its ledger: ask a voter"
 		}

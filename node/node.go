@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/attest/drive"
+	"github.com/bizra/bizra/consensus/choose"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
@@ -67,7 +68,7 @@ type Node struct {
 	attest       atomic.Pointer[drive.Driver] // nil on a member
 	certificates *certificateTable
 	versions     versions
-	chooser      chooser
+	chooser      *choose.Driver
 	alarms       alarms
 
 	region        atomic.Pointer[region.Region] // nil on a member
@@ -87,6 +88,7 @@ type Node struct {
 	catchUpTask      periodic.Task // runs until the voter has caught up once
 	caughtUp         atomic.Bool   // the voter has applied everything that was committed before it started
 	certificatesTask periodic.Task // runs pollCertificates
+	chooseTask       periodic.Task // runs pollChooser
 	lastAsked        peer.ID       // the node that was last asked for certificates; owned by certificatesTask
 	closers          closers
 
@@ -116,6 +118,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		n.traces = newTraces()
 	}
 	n.state = &state{node: n}
+	n.chooser = &choose.Driver{Ledgers: choose.Ledgers{Region: home.Identity.Region, Document: n.Document, Read: n.readLedger}, CosignKey: n.cosignKey, Log: n.log}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	defer func() {
 		if err != nil {
@@ -250,7 +253,7 @@ func (n *Node) connected(p peer.ID) bool {
 func (n *Node) Close() error {
 	n.cancel()
 	err := n.closers.close()
-	for _, task := range []*periodic.Task{&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versions.task, &n.chooser.task} {
+	for _, task := range []*periodic.Task{&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versions.task, &n.chooseTask} {
 		task.Stop()
 	}
 	n.workers.Wait()

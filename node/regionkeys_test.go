@@ -228,11 +228,11 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	if _, _, err := n.signingKeys(1); !errors.Is(err, attest.ErrUnsigned) {
 		t.Errorf("after: %v, want %v", err, attest.ErrUnsigned)
 	}
-	if err := n.keeps("a", kept); err != nil {
+	if err := n.chooser.Ledgers.CheckKept("a", kept); err != nil {
 		t.Errorf("the region does not keep its own entries: %v", err)
 	}
 	kept.Root[0]++
-	if err := n.keeps("a", kept); err == nil {
+	if err := n.chooser.Ledgers.CheckKept("a", kept); err == nil {
 		t.Error("the region keeps entries that it never had")
 	}
 }

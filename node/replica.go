@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/consensus/choose"
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -26,11 +27,19 @@ const (
 	peersIdleInterval = 10 * time.Second
 )
 
+// pollChooser lets a voter take its region's steps towards the next federation document.
+func (n *Node) pollChooser() time.Duration {
+	if r := n.region.Load(); r != nil {
+		return n.chooser.Poll(n.ctx, r)
+	}
+	return choose.IdleInterval
+}
+
 func (n *Node) startReplica() error {
 	n.peersTask.Start(0, n.refreshPeers)
 	n.certificatesTask.Start(certificatesDelay, n.pollCertificates)
 	n.versions.task.Start(versionFirst, n.updateStateVersion)
-	n.chooser.task.Start(chooseIdle, n.chooseDocument)
+	n.chooseTask.Start(choose.IdleInterval, n.pollChooser)
 	if !n.home.Votes() {
 		return n.startMember()
 	}

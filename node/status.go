@@ -76,7 +76,7 @@ func (n *Node) Status() (*client.Status, error) {
 	s := &client.Status{Program: n.cfg.Version, Federation: doc.Name, Region: n.home.Identity.Region, Node: n.home.Identity.Name,
 		NodeKey: key.String(), PeerID: n.host.ID().String(), Role: client.RoleMember, Addresses: n.Addresses(), HTTP: n.HTTPAddress(),
 		Reason: n.NotReady(), Started: n.started.UTC().Format(time.RFC3339), Voters: []client.VoterStatus{},
-		Document: client.DocumentStatus{Version: doc.Version, Digest: hex.EncodeToString(digest[:]), PolicyHash: doc.Constitution.PolicyHash(), EndedBy: n.chooser.ended.Load()}}
+		Document: client.DocumentStatus{Version: doc.Version, Digest: hex.EncodeToString(digest[:]), PolicyHash: doc.Constitution.PolicyHash(), EndedBy: n.chooser.EndedBy()}}
 	s.Ready = s.Reason == ""
 	names := n.names()
 	if r := n.region.Load(); r != nil {

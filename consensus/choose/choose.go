@@ -21,14 +21,16 @@ type Federation struct {
 	// Choices has each region's part in choosing the next document, as far as its ledger is known here, and this region's own. Regions that go by
 	// another version are left out.
 	Choices map[string]*fsm.Choice
+	// Versions has the version of the document in force in each region whose ledger this node can read.
+	Versions map[string]int64
 	// Decided is the decision that another region has adopted already, or nil.
 	Decided *federation.Decision
-	// Keeps returns an error if a region's ledger, as far as it is known here, does not begin with the entries that a document keeps of it.
-	Keeps func(region string, k federation.Kept) error
+	// CheckKept returns an error if a region's ledger, as far as it is known here, does not begin with the entries that a document keeps of it.
+	CheckKept func(region string, k federation.Kept) error
 	// Text returns the canonical form of a document that an operator has approved, or nil if it is not known here.
 	Text func(digest [32]byte) []byte
-	// Late says that the region's newest round has taken too long.
-	Late bool
+	// TimedOut says that the region's newest round has taken too long.
+	TimedOut bool
 }
 
 // Step returns the step that the region can take now, or nil. A step that signs still needs the region's signature; see [Federation.Sign].
@@ -144,7 +146,7 @@ func (f *Federation) round() int64 {
 	if honest := federation.FaultsTolerated(len(f.Document.Regions)); honest < len(rounds) {
 		round = max(round, rounds[honest])
 	}
-	if own := f.Choices[f.Region].Round(); f.Late && len(rounds) >= f.needed() && rounds[f.needed()-1] >= own {
+	if own := f.Choices[f.Region].Round(); f.TimedOut && len(rounds) >= f.needed() && rounds[f.needed()-1] >= own {
 		round = max(round, own+1)
 	}
 	return round
@@ -230,7 +232,7 @@ func (f *Federation) checkKept(next *federation.Document) error {
 	for i := range next.Regions {
 		r := &next.Regions[i]
 		if r.Generation == next.Version && r.Keeps.Entries > 0 {
-			if err := f.Keeps(r.Name, r.Keeps); err != nil {
+			if err := f.CheckKept(r.Name, r.Keeps); err != nil {
 				return err
 			}
 		}

@@ -132,7 +132,7 @@ func (w *world) step(name string, late, stale bool) {
 	if r.Machine.InForce().Version > 1 {
 		return
 	}
-	f := &choose.Federation{Region: name, Document: w.fed.Document, Choices: map[string]*fsm.Choice{}, Text: w.text, Late: late}
+	f := &choose.Federation{Region: name, Document: w.fed.Document, Choices: map[string]*fsm.Choice{}, Text: w.text, TimedOut: late}
 	for _, other := range w.names() {
 		all := w.history[other]
 		if w.honest[other].Machine.InForce().Version > 1 {
@@ -271,7 +271,7 @@ func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 	for _, approved := range []int{3, 4} {
 		for _, differs := range []error{nil, errors.New("the copy has other entries")} {
 			f := &choose.Federation{Region: names[0], Document: fed.Document, Choices: map[string]*fsm.Choice{}, Text: func([32]byte) []byte { return next.Canonical() },
-				Keeps: func(string, federation.Kept) error { return differs }}
+				CheckKept: func(string, federation.Kept) error { return differs }}
 			for i, name := range names {
 				f.Choices[name] = &fsm.Choice{}
 				if i < approved {

@@ -136,6 +136,13 @@ func (d *Document) Region(name string) (*Region, bool) {
 	return nil, false
 }
 
+// SameLedger reports whether a region has the same ledger under both documents: both list it, with the same generation.
+func (d *Document) SameLedger(other *Document, region string) bool {
+	x, ok1 := d.Region(region)
+	y, ok2 := other.Region(region)
+	return ok1 && ok2 && x.Generation == y.Generation
+}
+
 // RegionNames returns the names of the regions.
 func (d *Document) RegionNames() (names []string) {
 	for i := range d.Regions {

@@ -1,4 +1,4 @@
-package node
+package choose
 
 import (
 	"slices"
@@ -38,11 +38,11 @@ func TestDishonestReportHidesNothing(t *testing.T) {
 
 // TestStepInVain: a refused step is not proposed again at once, because it may contain a document of a megabyte.
 func TestStepInVain(t *testing.T) {
-	c, adopt := &chooser{}, &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1}
+	c, adopt := &Driver{}, &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1}
 	if c.repeatsLast(adopt) {
 		t.Error("the first attempt counts as one in vain")
 	}
-	c.last = stepName(adopt)
+	c.lastStep = stepName(adopt)
 	if c.repeatsLast(&fsm.DocumentStep{Step: fsm.StepAdopt, Version: 3, Round: 1}) || !c.repeatsLast(adopt) || c.repeatsLast(adopt) {
 		t.Error("want one pause before the same step, and none before another")
 	}

@@ -1,0 +1,125 @@
+package choose_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+
+	"github.com/bizra/bizra/consensus/choose"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/internal/testregion"
+	"github.com/bizra/bizra/pci"
+)
+
+// cluster has a real state machine and a driver for each region. A region's state serves as everybody's copy of its ledger.
+type cluster struct {
+	t       *testing.T
+	fed     *testfed.Federation // of the newest document
+	regions map[string]*leader
+	noCopy  map[[2]string]bool // the first region has no copy of the second
+}
+
+// leader is a region of one voter. It implements [choose.Raft].
+type leader struct {
+	*testregion.Region
+	driver   *choose.Driver
+	operator *testfed.Sender
+	commands int
+}
+
+func (*leader) IsLeader() bool { return true }
+
+func (l *leader) StepDocument(s *fsm.DocumentStep, document []byte, leaver fsm.LockReport) error {
+	l.commands++
+	l.Apply(fsm.EncodeDocumentStep(l.Now, s, document, leaver))
+	return nil
+}
+
+func (l *leader) Attest(_ context.Context, command []byte) (*fsm.Attested, error) {
+	l.commands++
+	return l.Apply(command).Attested, nil
+}
+
+func newCluster(t *testing.T, regions int) *cluster {
+	c := &cluster{t: t, fed: testfed.New(regions, 1), regions: map[string]*leader{}, noCopy: map[[2]string]bool{}}
+	for _, name := range testfed.RegionNames(regions) {
+		r := testregion.New(t, c.fed, name)
+		read := func(region string, read func(*fsm.View) error) error {
+			if c.noCopy[[2]string{name, region}] {
+				return errors.New("no copy")
+			}
+			return fsm.WithView(c.regions[region].Machine, read)
+		}
+		c.regions[name] = &leader{Region: r, operator: c.fed.Operator(name, testregion.Start), driver: &choose.Driver{
+			Ledgers:   choose.Ledgers{Region: name, Document: r.Machine.InForce, Read: read},
+			CosignKey: func() (pci.Signer, error) { return c.fed.Cosign[name], nil }, Log: slog.New(slog.DiscardHandler)}}
+	}
+	return c
+}
+
+// settle polls all drivers until none of them proposes anything.
+func (c *cluster) settle() {
+	c.t.Helper()
+	for range 50 {
+		idle := true
+		for _, name := range c.fed.Document.RegionNames() {
+			l := c.regions[name]
+			before := l.commands
+			l.driver.Poll(c.t.Context(), l)
+			idle = idle && l.commands == before
+		}
+		if idle {
+			return
+		}
+	}
+	c.t.Fatal("the drivers still propose commands after 50 polls")
+}
+
+// change lets all regions approve a new document, and checks that they adopt it and take over the locks.
+func (c *cluster) change(change func(*federation.Document)) {
+	c.t.Helper()
+	next := c.fed.Next(change)
+	for _, name := range c.fed.Document.RegionNames() {
+		l, data := c.regions[name], next.Adopts()
+		data["region"] = name
+		proof := l.operator.Sign(fsm.ActionFederationApprove, data, "")
+		if rec := l.Apply(fsm.EncodeAdopt(l.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() {
+			c.t.Fatalf("approval in region %s: %v %s", name, rec.Code, rec.Message())
+		}
+	}
+	c.settle()
+	c.fed = next
+	for _, name := range next.Document.RegionNames() {
+		l := c.regions[name]
+		if taken, err := l.View().LocksTaken(); err != nil || !taken || l.Machine.InForce().Version != next.Document.Version {
+			c.t.Fatalf("region %s has version %d, want %d. It has taken over the locks: %v, %v", name, l.Machine.InForce().Version, next.Document.Version, taken, err)
+		}
+	}
+}
+
+func TestDriversRemoveARegion(t *testing.T) {
+	c := newCluster(t, 5)
+	c.change(func(d *federation.Document) { d.Regions = d.Regions[:4] })
+	if by, other := c.regions["e"].driver.EndedBy(), c.regions["a"].driver.EndedBy(); by != 2 || other != 0 {
+		t.Errorf("the removed region was ended by version %d and another one by %d, want 2 and 0", by, other)
+	}
+}
+
+// TestUnreadableStateIsNotAMissingDocument: the HTTP API answers 404 for [fsm.ErrNotFound], and a client would stop asking.
+func TestUnreadableStateIsNotAMissingDocument(t *testing.T) {
+	c := newCluster(t, 2)
+	ledgers := c.regions["a"].driver.Ledgers
+	if _, err := ledgers.DocumentText([32]byte{1}); !errors.Is(err, fsm.ErrNotFound) {
+		t.Errorf("an unknown document: %v, want %v", err, fsm.ErrNotFound)
+	}
+	c.noCopy[[2]string{"a", "a"}] = true
+	if _, err := ledgers.DocumentText([32]byte{1}); err == nil || errors.Is(err, fsm.ErrNotFound) {
+		t.Errorf("with a state that cannot be read: %v, want the error of the read", err)
+	}
+	if text, err := ledgers.DocumentText(c.fed.Document.Digest()); err != nil || len(text) == 0 {
+		t.Errorf("a document that a copy has: %d bytes, %v", len(text), err)
+	}
+}
