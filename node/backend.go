@@ -126,7 +126,7 @@ func (b backend) Document(digest [32]byte) ([]byte, error) {
 	return text, apiError(err)
 }
 
-func (b backend) Witnessed(body []byte) [][]byte { return b.n.witnesses.lines(body) }
+func (b backend) Witnessed(body []byte) [][]byte { return b.n.witnesses.Lines(body) }
 
 func (b backend) Ready(context.Context) error {
 	if reason := b.n.NotReady(); reason != "" {

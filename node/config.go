@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/filelimit"
 )
@@ -36,7 +37,7 @@ type Config struct {
 	Traces otlp.Receiver
 
 	// Witnesses cosign each new certificate. The HTTP API serves their signatures with it.
-	Witnesses []Witness
+	Witnesses []witness.Config
 
 	// Raft sets Raft's times and limits; the zero value means the defaults of consensus/region. Only durations,
 	// counts, OpenLog and FreeSpace are used.

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/activity"
 	"github.com/bizra/bizra/activity/otlp"
 	"github.com/bizra/bizra/api"
+	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/filelimit"
@@ -37,12 +38,10 @@ func (n *Node) startHTTP() (err error) {
 	}
 	// These metrics describe the process. Programs with many nodes per process do not enable HTTP.
 	n.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	if n.witnesses, err = newWitnesses(n.cfg.Witnesses, n.state, n.log); err != nil {
+	if n.witnesses, err = witness.NewClient(n.cfg.Witnesses, n.state, n.log); err != nil {
 		return err
 	}
-	for _, x := range n.witnesses.all {
-		n.workers.Go(func() { n.witnesses.run(n.ctx, x) })
-	}
+	n.workers.Go(func() { n.witnesses.Run(n.ctx) })
 	cfg := n.cfg.API
 	cfg.Registry = n.registry
 	cfg.ConnectionsMax = cmp.Or(cfg.ConnectionsMax, filelimit.Share(httpConnectionsMax, 4))

@@ -26,6 +26,7 @@ import (
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/gossip"
@@ -56,7 +57,7 @@ type Node struct {
 	traces       *traces       // nil if there is no receiver of traces
 	listen       net.Listener
 
-	witnesses *witnesses // set before the HTTP API starts
+	witnesses *witness.Client // set before the HTTP API starts
 
 	asker *link.Asker
 	seals atomic.Pointer[link.Seals] // nil on a member

@@ -23,6 +23,7 @@ import (
 
 	"github.com/bizra/bizra/activity/otlp"
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/internal/asynclog"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
@@ -142,7 +143,7 @@ func nodeConfig(cmd *cobra.Command) (cfg node.Config, err error) {
 		if at < 0 {
 			return cfg, usagef("--witness %q: it must be KEY=URL, such as witness.example/w+0123abcd+BASE64=https://witness.example", text)
 		}
-		cfg.Witnesses = append(cfg.Witnesses, node.Witness{Key: text[:at], URL: text[at+1:]})
+		cfg.Witnesses = append(cfg.Witnesses, witness.Config{Key: text[:at], URL: text[at+1:]})
 	}
 	cfg.Version = programVersion()
 	return cfg, nil

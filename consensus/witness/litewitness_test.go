@@ -1,4 +1,4 @@
-package node
+package witness
 
 import (
 	"bytes"
@@ -35,7 +35,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	program := filepath.Join(dir, "litewitness")
 	build := exec.Command("go", "build", "-modfile=tools/go.mod", "-o", program, "filippo.io/torchwood/cmd/litewitness")
-	build.Dir = ".."
+	build.Dir = "../.."
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build litewitness: %v\n%s", err, out)
 	}
@@ -74,7 +74,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := testregion.New(t, testfed.New(4, 1), "a")
-	w, err := newWitnesses([]Witness{{Key: signer.Verifier().String(), URL: "http://" + address}}, r.Machine, slog.New(slog.DiscardHandler))
+	w, err := NewClient([]Config{{Key: signer.Verifier().String(), URL: "http://" + address}}, r.Machine, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 			if err := w.ask(ctx, w.all[0]); err != nil {
 				return err
 			}
-			if len(w.lines(seal.Body())) != 1 {
+			if len(w.Lines(seal.Body())) != 1 {
 				return errors.New("there is no line")
 			}
 			return nil

@@ -1,4 +1,4 @@
-package node
+package witness
 
 import (
 	"bytes"
@@ -24,8 +24,8 @@ import (
 	"github.com/bizra/bizra/internal/testregion"
 )
 
-// standing is a witness as in c2sp.org/tlog-witness. It stores the newest tree of one log and cosigns only extensions of it.
-type standing struct {
+// fakeWitness is a witness as in c2sp.org/tlog-witness. It stores the newest tree of one log and cosigns only extensions of it.
+type fakeWitness struct {
 	log    note.Verifier
 	signer *torchwood.CosignatureSigner
 
@@ -35,7 +35,7 @@ type standing struct {
 	answer   func(w http.ResponseWriter) bool // answers instead, if it returns true
 }
 
-func newStanding(t *testing.T, fed *testfed.Federation) *standing {
+func newFakeWitness(t *testing.T, fed *testfed.Federation) *fakeWitness {
 	t.Helper()
 	seed := testfed.Key("witness").Seed()
 	signer, err1 := torchwood.NewCosignatureSigner("witness.example/w", ed25519.NewKeyFromSeed(seed[:]))
@@ -43,10 +43,10 @@ func newStanding(t *testing.T, fed *testfed.Federation) *standing {
 	if err1 != nil || err2 != nil {
 		t.Fatal(err1, err2)
 	}
-	return &standing{log: log, signer: signer}
+	return &fakeWitness{log: log, signer: signer}
 }
 
-func (s *standing) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *fakeWitness) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.requests++
@@ -95,13 +95,13 @@ func (s *standing) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // watched returns a region with a witness.
-func watched(t *testing.T) (*testregion.Region, *standing, *witnesses) {
+func watched(t *testing.T) (*testregion.Region, *fakeWitness, *Client) {
 	t.Helper()
 	r := testregion.New(t, testfed.New(4, 1), "a")
-	s := newStanding(t, r.Fed)
+	s := newFakeWitness(t, r.Fed)
 	srv := httptest.NewServer(s)
 	t.Cleanup(srv.Close)
-	w, err := newWitnesses([]Witness{{Key: s.signer.Verifier().String(), URL: srv.URL + "/prefix/"}}, r.Machine, slog.New(slog.DiscardHandler))
+	w, err := NewClient([]Config{{Key: s.signer.Verifier().String(), URL: srv.URL + "/prefix/"}}, r.Machine, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +133,7 @@ func TestWitnessCosigns(t *testing.T) {
 				t.Fatalf("certificate %d: %d requests, the witness is at %d of %d: %v", i, s.requests, s.tree.N, seal.Size, err)
 			}
 		}
-		served := certificate.WithWitnesses(r.Certify(seal), w.lines(seal.Body())...)
+		served := certificate.WithWitnesses(r.Certify(seal), w.Lines(seal.Body())...)
 		if _, _, err := torchwood.VerifyCheckpoint(served, torchwood.ThresholdPolicy(2, torchwood.OriginPolicy("test/a"), torchwood.SingleVerifierPolicy(s.signer.Verifier()))); err != nil {
 			t.Errorf("certificate %d: the witness's line is not there: %v\n%s", i, err, served)
 		}
@@ -159,7 +159,7 @@ func TestWitnessKnowsOtherSize(t *testing.T) {
 	}
 	w.all[0].known, w.all[0].body = 0, ""
 	s.tree.N = seal.Size + 100
-	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.lines(seal.Body())) != 0 {
+	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(seal.Body())) != 0 {
 		t.Errorf("a witness that is ahead of us: %v", err)
 	}
 }
@@ -200,41 +200,41 @@ func TestWitnessFails(t *testing.T) {
 		if err := w.ask(t.Context(), w.all[0]); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: error %v, want %q", name, err, tt.want)
 		}
-		if len(w.lines(seal.Body())) != 0 {
+		if len(w.Lines(seal.Body())) != 0 {
 			t.Errorf("%s: a line is served", name)
 		}
 	}
 	s.answer, w.all[0].known = nil, 0
-	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.lines(seal.Body())) != 1 {
+	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(seal.Body())) != 1 {
 		t.Errorf("afterwards: %v", err)
 	}
 }
 
 func TestWitnessConfig(t *testing.T) {
-	key := newStanding(t, testfed.New(4, 1)).signer.Verifier().String()
+	key := newFakeWitness(t, testfed.New(4, 1)).signer.Verifier().String()
 	for name, tt := range map[string]struct {
-		list []Witness
+		list []Config
 		ok   bool
 	}{
 		"none":           {nil, true},
-		"one":            {[]Witness{{key, "https://witness.example"}}, true},
-		"no key":         {[]Witness{{"", "https://witness.example"}}, false},
-		"a log's key":    {[]Witness{{strings.Replace(key, "+", "+0", 1), "https://witness.example"}}, false},
-		"no URL":         {[]Witness{{key, ""}}, false},
-		"another scheme": {[]Witness{{key, "file:///etc/passwd"}}, false},
-		"a query":        {[]Witness{{key, "https://witness.example/?a=b"}}, false},
-		"as many":        {many(key, WitnessesMax), true},
-		"too many":       {many(key, WitnessesMax+1), false},
+		"one":            {[]Config{{key, "https://witness.example"}}, true},
+		"no key":         {[]Config{{"", "https://witness.example"}}, false},
+		"a log's key":    {[]Config{{strings.Replace(key, "+", "+0", 1), "https://witness.example"}}, false},
+		"no URL":         {[]Config{{key, ""}}, false},
+		"another scheme": {[]Config{{key, "file:///etc/passwd"}}, false},
+		"a query":        {[]Config{{key, "https://witness.example/?a=b"}}, false},
+		"as many":        {many(key, Max), true},
+		"too many":       {many(key, Max+1), false},
 	} {
-		if _, err := newWitnesses(tt.list, nil, nil); (err == nil) != tt.ok {
+		if _, err := NewClient(tt.list, nil, nil); (err == nil) != tt.ok {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}
 }
 
-func many(key string, count int) (list []Witness) {
+func many(key string, count int) (list []Config) {
 	for range count {
-		list = append(list, Witness{key, "https://witness.example"})
+		list = append(list, Config{key, "https://witness.example"})
 	}
 	return list
 }
