@@ -16,8 +16,8 @@ TEST_TIMEOUT ?= 15m
 # How many packages `make test` tests at once: more than there are processors, since tests with real processes mostly wait.
 TEST_PARALLEL ?= $(shell echo $$((2 * $$(nproc 2>/dev/null || echo 2))))
 # What runs more than one goroutine on purpose.
-RACE_PACKAGES ?= ./p2p/... ./consensus/region ./consensus/link ./consensus/submit ./consensus/follow ./consensus/attest/drive ./gossip/... ./node ./api ./client \
-	./hook/relay ./fsm/store/... ./internal/faults
+RACE_PACKAGES ?= ./p2p/... ./consensus/region ./consensus/link ./consensus/submit ./consensus/follow ./consensus/read ./consensus/attest/drive \
+	./gossip/... ./node ./api ./client ./hook/relay ./fsm/store/... ./internal/faults
 # Which part of them, and of how many; all if it is empty.
 RACEPART ?=
 # How many packages `make race` tests at once, each on one processor.

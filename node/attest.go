@@ -118,6 +118,9 @@ func refusalReason(code string) string {
 	}
 }
 
+// stateRetry is how often attestation tries to open the state while a snapshot is installed.
+const stateRetry = 50 * time.Millisecond
+
 type attestViews struct{ n *Node }
 
 func (s attestViews) Own(fn func(*fsm.View) error) error {
@@ -129,7 +132,7 @@ func (s attestViews) Own(fn func(*fsm.View) error) error {
 		if !errors.Is(err, fsm.ErrNoState) {
 			return err
 		}
-		if err := periodic.Sleep(s.n.ctx, readRetry); err != nil { // until the new snapshot is installed
+		if err := periodic.Sleep(s.n.ctx, stateRetry); err != nil { // until the new snapshot is installed
 			return err
 		}
 	}

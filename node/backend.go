@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/textstore"
@@ -85,7 +86,7 @@ func apiError(err error) error {
 		return &api.Unavailable{Reason: "the proof may have been committed: send the same envelope again to find out, which is safe", Err: err}
 	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader), errors.Is(err, region.ErrNotFounded),
 		errors.Is(err, region.ErrClockOff), errors.Is(err, region.ErrClosed), errors.Is(err, region.ErrFailed),
-		errors.Is(err, fsm.ErrNoState), errors.Is(err, errNoLeader), errors.Is(err, errRemoved), errors.Is(err, errLedgerDiffers):
+		errors.Is(err, fsm.ErrNoState), errors.Is(err, read.ErrNoLeader), errors.Is(err, errRemoved), errors.Is(err, read.ErrLedgerDiffers):
 		return &api.Unavailable{Reason: err.Error(), Err: err}
 	case errors.Is(err, submit.ErrTooLarge):
 		return &pci.Reject{Code: pci.RejectSchema, Detail: err.Error()}
@@ -96,7 +97,7 @@ func apiError(err error) error {
 
 func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err error) {
 	if c == api.Linearizable {
-		v, err = b.n.currentView(ctx)
+		v, err = b.n.reads.View(ctx)
 	} else {
 		v, err = b.n.state.View()
 	}
@@ -226,5 +227,3 @@ func (b backend) Status(ctx context.Context) (*client.Status, error) {
 	}
 	return s, err
 }
-
-var errNoLeader = errors.New("the region has no leader that this node can reach")

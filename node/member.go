@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
 )
@@ -110,12 +111,12 @@ func (m *member) compareLocked(l attest.NewCertificate) error {
 	if err != nil {
 		return err
 	}
-	here, err := fsm.Query(m.MemberState, func(v *fsm.View) (ledgerPrefix, error) { return prefixOf(v, c.Size) })
+	here, err := fsm.Query(m.MemberState, func(v *fsm.View) (read.Prefix, error) { return read.PrefixOf(v, c.Size) })
 	if err != nil {
 		return err
 	}
-	if here.root != c.Root {
-		m.abandon(fmt.Errorf("%w: a certificate says that its first %d entries have root %x, but here they have root %x", follow.ErrForked, c.Size, c.Root, here.root))
+	if here.Root != c.Root {
+		m.abandon(fmt.Errorf("%w: a certificate says that its first %d entries have root %x, but here they have root %x", follow.ErrForked, c.Size, c.Root, here.Root))
 		return nil
 	}
 	m.compared = l.Size
@@ -228,11 +229,11 @@ func (n *Node) runMember(ctx, following context.Context, m *member) error {
 
 // discardMember closes and removes the state, unless it may be the last copy of certified entries that the region has lost.
 func (n *Node) discardMember(ctx context.Context) (keep bool, err error) {
-	var here ledgerPrefix
+	var here read.Prefix
 	err = n.Read(func(v *fsm.View) error {
 		size, err := v.CertifiedSize()
 		if err == nil && size > 0 {
-			here, err = prefixOf(v, size)
+			here, err = read.PrefixOf(v, size)
 		}
 		return err
 	})
@@ -240,14 +241,14 @@ func (n *Node) discardMember(ctx context.Context) (keep bool, err error) {
 		return false, err
 	}
 	n.onAdvance(0, true)
-	for here.size > 0 {
-		is, err := n.regionPrefix(ctx, here.size)
-		if err == nil && is.root == here.root {
+	for here.Size > 0 {
+		is, err := n.reads.RegionPrefix(ctx, here.Size)
+		if err == nil && is.Root == here.Root {
 			break
 		}
 		if err == nil {
 			n.log.Error("the region has lost certified entries that this node has: the node keeps its ledger, which may be the last copy. "+
-				"Do not delete this node's home, and find out whether voters were started from old copies of their disks", "certified", here.size, "region_has", is.total)
+				"Do not delete this node's home, and find out whether voters were started from old copies of their disks", "certified", here.Size, "region_has", is.Total)
 			return true, nil
 		}
 		if err := periodic.Sleep(ctx, regionRetry); err != nil {
@@ -263,5 +264,17 @@ func (n *Node) compareWithRegion(ctx context.Context) error {
 	if m == nil || m.follower.Status().Votes || m.follower.Status().Size == 0 || !n.connected(near) {
 		return nil
 	}
-	return n.Read(func(v *fsm.View) error { return n.confirmWithRegion(ctx, v) })
+	return n.Read(func(v *fsm.View) error { return n.reads.Confirm(ctx, v) })
+}
+
+func (n *Node) expect(size int64) {
+	if m := n.member.Load(); m != nil {
+		m.follower.Expect(size)
+	}
+}
+
+func (n *Node) onLedgerDiffers(err error) {
+	if m := n.member.Load(); m != nil && !m.lastCopy {
+		m.abandon(fmt.Errorf("%w: %w", follow.ErrForked, err))
+	}
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/consensus/choose"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
+	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/witness"
@@ -50,6 +51,7 @@ type Node struct {
 	state        *state
 	feed         *follow.Feed
 	queue        *submit.Queue
+	reads        *read.Reader
 	api          *api.Server
 	vitals       probe[vital]
 	reachability probe[client.VoterReach]
@@ -268,7 +270,7 @@ func (n *Node) Read(fn func(*fsm.View) error) error { return fsm.WithView(n.stat
 
 // ReadCurrent calls fn with a state that has everything that the region acknowledged before the call.
 func (n *Node) ReadCurrent(ctx context.Context, fn func(*fsm.View) error) error {
-	v, err := n.currentView(ctx)
+	v, err := n.reads.View(ctx)
 	if err != nil {
 		return err
 	}

@@ -52,9 +52,9 @@ func TestCloseWhileStarting(t *testing.T) {
 		t.Fatal(err)
 	}
 	awaitReady(t, n)
-	is, err := n.catchUp(t.Context())
-	if err != nil || is.total < 1 || n.ledgerSize() < is.total {
-		t.Errorf("a read as of now sees %d entries, the ledger has %d: %v", is.total, n.ledgerSize(), err)
+	is, err := n.reads.CatchUp(t.Context())
+	if err != nil || is.Total < 1 || n.ledgerSize() < is.Total {
+		t.Errorf("a read as of now sees %d entries, the ledger has %d: %v", is.Total, n.ledgerSize(), err)
 	}
 	if err := n.Close(); err != nil {
 		t.Fatal(err)

@@ -20,13 +20,6 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// The node regularly updates the list of voters for the access rules of package p2p. Raft's own RPCs are checked
-// against its configuration.
-const (
-	peersInterval     = 500 * time.Millisecond
-	peersIdleInterval = 10 * time.Second
-)
-
 // pollChooser lets a voter take its region's steps towards the next federation document.
 func (n *Node) pollChooser() time.Duration {
 	if r := n.region.Load(); r != nil {
@@ -98,7 +91,7 @@ const catchUpEvery = 100 * time.Millisecond // until the voter has caught up for
 // runVoter starts Raft and then the voter's other duties.
 func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
 	n.catchUpTask.Start(catchUpEvery, func() time.Duration {
-		if _, err := n.catchUp(n.ctx); err != nil {
+		if _, err := n.reads.CatchUp(n.ctx); err != nil {
 			return catchUpEvery // the region may have no leader yet
 		}
 		n.caughtUp.Store(true)
@@ -176,70 +169,10 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		"policy_hash", d.Constitution.PolicyHash())
 }
 
-// raftPeers implements p2p.AccessConfig.Raft.
-func (n *Node) raftPeers() (p2p.RaftPeers, bool) {
-	if p := n.lastRaftPeers.Load(); p != nil {
-		return *p, true
-	}
-	return p2p.RaftPeers{}, false
-}
-
-// refreshPeers updates the result of raftPeers. A member may have become a voter.
-func (n *Node) refreshPeers() time.Duration {
-	n.logWaiting()
-	if p, ok := n.readRaftPeers(); ok {
-		n.lastRaftPeers.Store(&p)
-	}
-	if n.region.Load() == nil {
-		return peersIdleInterval
-	}
-	return peersInterval
-}
-
 // onAdvance is called when the size of the ledger changes. There may be a new seal too.
 func (n *Node) onAdvance(size int64, sealed bool) {
 	n.feed.Advance(size, sealed)
 	n.peersTask.RunWithin(peersInterval)
-}
-
-func (n *Node) readRaftPeers() (p2p.RaftPeers, bool) {
-	var voters, others []peer.ID
-	if r := n.region.Load(); r != nil {
-		for _, s := range r.Configuration().Servers {
-			id, err := peer.Decode(string(s.ID))
-			if err != nil {
-				continue // not a bizra node
-			}
-			if s.Suffrage == raft.Voter {
-				voters = append(voters, id)
-			} else {
-				others = append(others, id)
-			}
-		}
-		// After a restart, Raft may not have a configuration yet, and the document may not list the current voters.
-		for _, s := range r.Senders() {
-			if id, err := peer.Decode(string(s)); err == nil {
-				voters = append(voters, id)
-			}
-		}
-	}
-	// A voter that an operator added may lead before this node has the new configuration.
-	voters = append(voters, n.desiredVoterIDs()...)
-	return p2p.NewRaftPeers(voters, others), len(voters) > 0
-}
-
-// desiredVoterIDs returns the voters that the ledger lists. There are none before the first entry.
-func (n *Node) desiredVoterIDs() (ids []peer.ID) {
-	for _, v := range n.desiredVoters() {
-		ids = append(ids, p2p.PeerID(v.NodeKey))
-	}
-	return ids
-}
-
-// knownVoter implements region.Config.KnownVoter.
-func (n *Node) knownVoter(id raft.ServerID) bool {
-	p, err := peer.Decode(string(id))
-	return err == nil && slices.Contains(n.desiredVoterIDs(), p)
 }
 
 // startVoterDuties starts what a voter does beside Raft. It compares seals, copies the ledgers of the other regions

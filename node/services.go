@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
+	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
@@ -29,12 +30,14 @@ func (n *Node) startServices() (err error) {
 		return err
 	}
 	n.closers.add(status.Close)
-	n.closers.add(n.serveRead().Close)
+	n.closers.add(read.Serve(n.host, n.access, n.readRaft).Close)
 	n.closers.add(follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
 		Copy: n.copySource, Metrics: n.registry, Logger: n.log}).Close)
 	n.queue = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.voterPeers, Recorded: n.firstReceipt,
 		Committed: n.metrics.committed, Overloaded: n.metrics.rejected, Traces: n.traces.recorder()})
 	n.closers.add(n.queue.Close)
+	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.voterPeers,
+		NearestVoter: n.nearestVoter, CanCatchUp: n.canCatchUp, Expect: n.expect, OnDiffers: n.onLedgerDiffers}
 	n.closers.add(n.serveCertificates().Close)
 	if err := n.serveKeys(); err != nil {
 		return err
@@ -85,6 +88,26 @@ func (n *Node) Adopt(ctx context.Context, raw, document []byte) (submit.Decided,
 func (n *Node) proposer() submit.Region {
 	if r := n.region.Load(); r != nil {
 		return r
+	}
+	return nil
+}
+
+// readRaft returns this node's Raft, or nil on a member.
+func (n *Node) readRaft() read.Raft {
+	if r := n.region.Load(); r != nil {
+		return r
+	}
+	return nil
+}
+
+// canCatchUp implements read.Reader.CanCatchUp.
+func (n *Node) canCatchUp() error {
+	switch r := n.region.Load(); {
+	case r == nil:
+	case r.Phase() == region.PhaseFounding:
+		return region.ErrNotFounded
+	case n.wasRemoved(r):
+		return errRemoved
 	}
 	return nil
 }

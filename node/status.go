@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/link"
+	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
@@ -145,11 +146,11 @@ func (n *Node) ledgerStatus(l *client.LedgerStatus) error {
 		if seal, err := v.SealAt(v.Seals() - 1); err == nil {
 			l.Seal = sealStatus(seal)
 		}
-		all, err := prefixOf(v, 0)
-		if err != nil || all.total == 0 {
+		all, err := read.PrefixOf(v, 0)
+		if err != nil || all.Total == 0 {
 			return err
 		}
-		l.Size, l.Root, l.LogTime = all.total, hex.EncodeToString(all.root[:]), outcome.Time(v.LogTimeMillis())
+		l.Size, l.Root, l.LogTime = all.Total, hex.EncodeToString(all.Root[:]), outcome.Time(v.LogTimeMillis())
 		return nil
 	})
 }

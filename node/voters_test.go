@@ -184,7 +184,7 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 	if !check.Within(15*time.Second, func() bool { return strings.Contains(gone.NotReady(), "removed") }) {
 		t.Errorf("it does not say why it hears nothing: %q", gone.NotReady())
 	}
-	if _, err := gone.catchUp(t.Context()); !errors.Is(err, errRemoved) {
+	if _, err := gone.reads.CatchUp(t.Context()); !errors.Is(err, errRemoved) {
 		t.Errorf("a read of it ends with %v", err)
 	}
 
