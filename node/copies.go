@@ -67,7 +67,7 @@ func (n *Node) startCopies() {
 		return
 	}
 	copies := follow.NewCopies(follow.CopiesConfig{Host: n.host, Regions: regions, Open: n.openCopy, Discard: func(region string) error { return n.cfg.Env.RemoveStore(n.copyFolder(region)) }, Keep: n.keepCopy, Pause: n.pauseCopy, Peers: n.copyPeers,
-		OnExecuted: n.onCopySealed, OnRefused: n.onCopyRefused, OnOpened: func(region string) { n.onCopySealed(region, nil) }, Standby: n.isStandby(), LocalVoters: n.votersLeaderFirst, Certified: n.certificates.size,
+		OnExecuted: n.onCopySealed, OnRefused: n.onCopyRefused, OnOpened: func(region string) { n.onCopySealed(region, nil) }, Standby: n.isStandby(), LocalVoters: n.votersLeaderFirst, Certified: n.certificates.Size,
 		Wall: n.cfg.Env.Wall, OpenEntries: n.cfg.Memo.OpenEntries, Metrics: n.registry, Logger: n.log})
 	n.copies.Store(copies)
 	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
@@ -88,7 +88,7 @@ func (n *Node) copyPeers(region string) []peer.ID {
 	if slices.ContainsFunc(ids, n.connected) {
 		return ids
 	}
-	has, wanted := int64(0), n.certificates.size(region)
+	has, wanted := int64(0), n.certificates.Size(region)
 	if c := n.copyOf(region); c != nil {
 		has = c.Status().Size
 	}
@@ -151,7 +151,7 @@ func (n *Node) restartCopies(was *federation.Document) {
 	for i := range was.Regions {
 		name := was.Regions[i].Name
 		if folder := CopyFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
-			n.certificates.forget(name)
+			n.certificates.Forget(name)
 			if err := n.cfg.Env.RemoveStore(n.home.Path(folder)); err != nil {
 				n.log.Warn("cannot remove the copy of a ledger that has ended", "region", name, "error", err)
 			}
@@ -201,7 +201,7 @@ func (n *Node) keepCopy(region string, v *fsm.View) (keep int64, err error) {
 		}
 		return c.Size, err
 	}
-	if c := n.certificates.checkpoint(region); c != nil && c.Size <= size {
+	if c := n.certificates.Checkpoint(region); c != nil && c.Size <= size {
 		return held(c)
 	}
 	err = attestViews{n}.Own(func(own *fsm.View) error {

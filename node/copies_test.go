@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/consensus/certcache"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -188,7 +189,7 @@ func TestACopyLeavesRoom(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &Node{home: &Home{Dir: t.TempDir()}, access: access, certificates: newCertificateTable(), state: &state{}}
+	n := &Node{home: &Home{Dir: t.TempDir()}, access: access, certificates: certcache.New(), state: &state{}}
 	n.cfg.Raft.FreeSpace = func(string) (region.Space, error) { return region.Space{Bytes: free}, nil }
 	for region, bytes := range map[string]int{"large": 150, "small": 50} {
 		if err := errors.Join(os.MkdirAll(n.copyFolder(region), 0o700), os.WriteFile(filepath.Join(n.copyFolder(region), "1"), make([]byte, bytes), 0o600)); err != nil {

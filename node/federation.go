@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/gossip/patterns"
 )
@@ -82,19 +81,6 @@ func (b backend) Outlook(context.Context) (*client.Outlook, error) {
 	}
 	slices.SortFunc(o.Certified, func(x, y client.CertificateEvent) int { return strings.Compare(x.Region, y.Region) })
 	return o, nil
-}
-
-// status returns what the table knows about the other regions, and about the own one if there is evidence against it.
-func (a *certificateTable) status(doc *federation.Document, own string) attest.MachineStatus {
-	st := attest.MachineStatus{NeededEach: federation.Quorum(len(doc.Regions)) - 1}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, r := range doc.Regions {
-		if lied := a.evidence[r.Name]; r.Name != own || lied {
-			st.Regions = append(st.Regions, attest.RegionStatus{Region: r.Name, Certified: a.newest[r.Name].Size, Evidence: lied})
-		}
-	}
-	return st
 }
 
 // localStatus reports whether other regions can be reached. It returns nil if there is only one region.

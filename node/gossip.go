@@ -78,7 +78,7 @@ func (n *Node) attestHandler(kinds ...attest.Kind) gossip.Handler {
 		case !slices.Contains(kinds, st.Kind), t.Kind == gossip.Votes && st.Origin != t.Region:
 			return gossip.Validation{Result: gossip.Reject, Why: "a message that belongs to another topic"}
 		}
-		return n.certificates.validate(st)
+		return n.certificates.Validate(st)
 	}
 	return gossip.Handler{Validate: validate, Deliver: func(m gossip.Message) { n.attestationReceived(m.Payload) }}
 }
@@ -96,7 +96,7 @@ func (n *Node) attestationReceived(payload []byte) {
 	case attest.KindCertificate:
 		n.certificateReceived(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
 	case attest.KindEvidence:
-		n.certificates.addEvidence(st.Origin)
+		n.certificates.AddEvidence(st.Origin)
 	}
 }
 

@@ -91,7 +91,7 @@ func (m *member) close() error {
 
 // newest returns the newest known certificate of the region. Its size is 0 if there is none.
 func (m *member) newest() attest.NewCertificate {
-	return m.node.certificates.of(m.node.home.Identity.Region)
+	return m.node.certificates.Newest(m.node.home.Identity.Region)
 }
 
 func (m *member) recordCertificateLocked() error {

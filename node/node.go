@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/attest/drive"
+	"github.com/bizra/bizra/consensus/certcache"
 	"github.com/bizra/bizra/consensus/choose"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
@@ -69,7 +70,7 @@ type Node struct {
 
 	gossip       gossipState
 	attest       atomic.Pointer[drive.Driver] // nil on a member
-	certificates *certificateTable
+	certificates *certcache.Cache
 	versions     versions
 	chooser      *choose.Driver
 	alarms       alarms
@@ -90,9 +91,8 @@ type Node struct {
 	waits            waitLog       // owned by peersTask
 	catchUpTask      periodic.Task // runs until the voter has caught up once
 	caughtUp         atomic.Bool   // the voter has applied everything that was committed before it started
-	certificatesTask periodic.Task // runs pollCertificates
+	certificatesTask periodic.Task // see startCertificatePoll
 	chooseTask       periodic.Task // runs pollChooser
-	lastAsked        peer.ID       // the node that was last asked for certificates; owned by certificatesTask
 	closers          closers
 
 	failOnce sync.Once
@@ -112,7 +112,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		return nil, withAdvice(cfg.Home, err)
 	}
 	n = &Node{cfg: cfg, home: home, log: cfg.Log.With("node", home.Identity.Name), started: time.Now(), registry: cfg.Env.Registry(),
-		feed: follow.NewFeed(0), certificates: newCertificateTable(), reachLimit: rate.NewLimiter(reachPerSecond, reachBurst), failed: make(chan struct{})}
+		feed: follow.NewFeed(0), certificates: certcache.New(), reachLimit: rate.NewLimiter(reachPerSecond, reachBurst), failed: make(chan struct{})}
 	if err := checkAgent(home.Keys); err != nil {
 		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late", "error", err)
 	}
@@ -295,7 +295,7 @@ func (n *Node) AttestStatus() attest.MachineStatus {
 	if d := n.attest.Load(); d != nil {
 		return d.Status()
 	}
-	return n.certificates.status(n.Document(), n.home.Identity.Region)
+	return n.certificates.Status(n.Document(), n.home.Identity.Region)
 }
 
 // LocalStatus reports whether the node can reach other regions.

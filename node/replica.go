@@ -30,7 +30,7 @@ func (n *Node) pollChooser() time.Duration {
 
 func (n *Node) startReplica() error {
 	n.peersTask.Start(0, n.refreshPeers)
-	n.certificatesTask.Start(certificatesDelay, n.pollCertificates)
+	n.startCertificatePoll()
 	n.versions.task.Start(versionFirst, n.updateStateVersion)
 	n.chooseTask.Start(choose.IdleInterval, n.pollChooser)
 	if !n.home.Votes() {

@@ -38,7 +38,7 @@ func (n *Node) startServices() (err error) {
 	n.closers.add(n.queue.Close)
 	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.voterPeers,
 		NearestVoter: n.nearestVoter, CanCatchUp: n.canCatchUp, Expect: n.expect, OnDiffers: n.onLedgerDiffers}
-	n.closers.add(n.serveCertificates().Close)
+	n.closers.add(n.certificates.Serve(n.host, n.access, n.Document).Close)
 	if err := n.serveKeys(); err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/certcache"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/internal/testregion"
@@ -26,7 +27,7 @@ func TestCertificateForAMemberThatEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := n.state.setCurrent(&sharedMachine{machine: followed}, followed.Size())
-	n.certificates.add(attest.NewCertificate{Origin: "a", Size: seal.Size, Note: cert})
+	n.certificates.Add(attest.NewCertificate{Origin: "a", Size: seal.Size, Note: cert})
 	m := &member{MemberState: followed, machine: o, node: n}
 	if err := m.recordCertificate(); err != nil {
 		t.Fatal(err)
@@ -51,7 +52,7 @@ func TestAStartingNodeKnowsNothing(t *testing.T) {
 func nodeOf(t *testing.T, r *testregion.Region) *Node {
 	t.Helper()
 	n := &Node{cfg: Config{}.withDefaults(), home: &Home{Identity: Identity{Region: r.Name}}, log: slog.New(slog.DiscardHandler), registry: prometheus.NewRegistry(),
-		access: p2p.NewAccess(p2p.AccessConfig{Region: r.Name}), feed: follow.NewFeed(0), certificates: newCertificateTable()}
+		access: p2p.NewAccess(p2p.AccessConfig{Region: r.Name}), feed: follow.NewFeed(0), certificates: certcache.New()}
 	if err := n.access.SetDocument(r.Machine.InForce()); err != nil {
 		t.Fatal(err)
 	}

@@ -59,7 +59,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 	home, _ := newHome(t)
 	told := func(n *Node) bool {
-		return check.Within(10*time.Second, func() bool { return n.certificates.size(n.home.Identity.Region) > 0 })
+		return check.Within(10*time.Second, func() bool { return n.certificates.Size(n.home.Identity.Region) > 0 })
 	}
 	n := startNode(t, home)
 	awaitReady(t, n)
