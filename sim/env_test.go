@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -26,7 +27,7 @@ import (
 // the same protocols, and so must members. Together, they must have the same metrics.
 func TestPartsOfANode(t *testing.T) {
 	t.Parallel()
-	machine := partsOnMachine(t)
+	partsOnMachine := startOnMachine(t)
 	simulated := map[string][]string{}
 	dir := t.TempDir()
 	if err := Run(func() error {
@@ -34,6 +35,7 @@ func TestPartsOfANode(t *testing.T) {
 		if err != nil {
 			return err
 		}
+		time.Sleep(10 * time.Second) // virtual time, in which the nodes start all their parts
 		for _, n := range w.Nodes("a") {
 			simulated[map[bool]string{true: "voter", false: "member"}[n.Votes]] = ownProtocols(n.host.Protocols())
 		}
@@ -42,12 +44,22 @@ func TestPartsOfANode(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+	// Nodes start some parts after they are ready, such as the copies of other regions.
+	var machine map[string][]string
+	defer func() {
+		for of := range simulated {
+			if !slices.Equal(machine[of], simulated[of]) {
+				t.Errorf("%s: on a machine, not simulated: %v\nsimulated only: %v", of, without(machine[of], simulated[of]), without(simulated[of], machine[of]))
+			}
+		}
+	}()
+	check.Eventually(t, time.Minute, "nodes on a machine have the same parts as simulated ones", func() bool {
+		machine = partsOnMachine()
+		return maps.EqualFunc(machine, simulated, slices.Equal)
+	})
 	for of, least := range map[string]int{"voter": 8, "member": 4, "metrics": 60} {
 		if len(machine[of]) < least {
 			t.Errorf("%s: only %d parts were found: %v", of, len(machine[of]), machine[of])
-		}
-		if !slices.Equal(machine[of], simulated[of]) {
-			t.Errorf("%s: on a machine, not simulated: %v\nsimulated only: %v", of, without(machine[of], simulated[of]), without(simulated[of], machine[of]))
 		}
 	}
 	if slices.Equal(machine["voter"], machine["member"]) {
@@ -97,12 +109,13 @@ func (l *listening) NewHost(cfg p2p.Config) (h host.Host, err error) {
 	return l.host, err
 }
 
-func partsOnMachine(t *testing.T) map[string][]string {
+// startOnMachine starts two voters and a member, and returns a function that lists their parts.
+func startOnMachine(t *testing.T) func() map[string][]string {
 	t.Helper()
 	fed := testfed.New(2, 1)
 	var join []string
 	var metrics []prometheus.Collector
-	start := func(region, name, role string, keys map[string]*pci.PrivateKey, more map[string][]byte) (*node.Node, *listening) {
+	start := func(region, name, role string, keys map[string]*pci.PrivateKey, more map[string][]byte) *listening {
 		dir, env := t.TempDir(), &listening{Env: node.OSEnv()}
 		who, err := json.Marshal(node.Identity{Version: 1, Name: name, Region: region, Role: role})
 		if err != nil {
@@ -121,15 +134,14 @@ func partsOnMachine(t *testing.T) map[string][]string {
 		}
 		t.Cleanup(func() { _ = n.Close() })
 		join, metrics = append(join, n.Addresses()[0]), append(metrics, n.Metrics())
-		return n, env
+		return env
 	}
-	var voter, member *node.Node
-	var ofVoter, ofMember *listening
+	var ofVoter *listening
 	for _, region := range []string{"a", "b"} {
 		keys := map[string]*pci.PrivateKey{node.FileNodeKey: fed.Nodes[region][0], node.FileLogKey: fed.LogKeys[region], node.FileCosignKey: fed.Cosign[region]}
-		n, g := start(region, region+"-1", node.RoleVoter, keys, map[string][]byte{node.FileFounding: nil})
+		g := start(region, region+"-1", node.RoleVoter, keys, map[string][]byte{node.FileFounding: nil})
 		if region == "a" {
-			voter, ofVoter = n, g
+			ofVoter = g
 		}
 	}
 	key := testfed.Key("member")
@@ -138,11 +150,8 @@ func partsOnMachine(t *testing.T) map[string][]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	member, ofMember = start("a", "m", node.RoleMember, map[string]*pci.PrivateKey{node.FileNodeKey: key}, map[string][]byte{node.FileInvitation: inv.Canonical()})
-	check.Eventually(t, time.Minute, "voter and member are ready", func() bool {
-		v, err1 := voter.Status()
-		m, err2 := member.Status()
-		return err1 == nil && err2 == nil && v.Ready && m.Ready
-	})
-	return map[string][]string{"voter": ownProtocols(ofVoter.host.Mux().Protocols()), "member": ownProtocols(ofMember.host.Mux().Protocols()), "metrics": described(metrics...)}
+	ofMember := start("a", "m", node.RoleMember, map[string]*pci.PrivateKey{node.FileNodeKey: key}, map[string][]byte{node.FileInvitation: inv.Canonical()})
+	return func() map[string][]string {
+		return map[string][]string{"voter": ownProtocols(ofVoter.host.Mux().Protocols()), "member": ownProtocols(ofMember.host.Mux().Protocols()), "metrics": described(metrics...)}
+	}
 }

@@ -72,6 +72,19 @@ func serveHooks(t testing.TB, home string) {
 	})
 }
 
+// useNoNode replaces the default node of a home by an address where nobody listens. Other tests run a node at the default address.
+func useNoNode(t testing.TB, home string) {
+	t.Helper()
+	path := filepath.Join(home, hook.FileConfig)
+	text, err := os.ReadFile(path)
+	if err == nil {
+		err = os.WriteFile(path, bytes.Replace(text, []byte(":8420"), []byte(":1"), 1), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestProcess runs the program as an agent CLI does: without a home, then without a service, then with one.
 func TestProcess(t *testing.T) {
 	program, home := build(t), filepath.Join(t.TempDir(), "home")
@@ -80,6 +93,8 @@ func TestProcess(t *testing.T) {
 			t.Errorf("%s, a harmless call: %d %s%s", when, code, out, errOut)
 		}
 	}
+	harmless("without a home")
+	useNoNode(t, home)
 	harmless("without a service")
 	t.Setenv("BIZRA_HOME", home)
 	harmful := func(when string) {

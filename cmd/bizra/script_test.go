@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -41,6 +42,7 @@ func TestMain(m *testing.M) {
 //	startnode HOME NAME [ARG] starts, with entries open to all if $OPEN_ENTRIES says so or to the key $READER, the node of a home in the test's process, joining the
 //	                     first one started; its URL is in $NAME, its multiaddr in $NAME_ADDR
 //	stopnode NAME        stops it
+//	hooknode HOME URL    makes the hooks of a home send their proofs to this node
 //	sshagent [FILE.key …] moves keys into an SSH agent, and leaves FILE.pub in their place; without a key, it stops the agent
 func TestScripts(t *testing.T) {
 	t.Parallel()
@@ -51,12 +53,41 @@ func TestScripts(t *testing.T) {
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("BIZRA_NODE", "http://127.0.0.1:1") // nobody listens there
 			e.Values[nodesOf{}], e.Values[agentOf{}] = map[string]*node.Node{}, new(*testagent.Agent)
+			e.Defer(func() { checkNoDefaultNode(t, e.WorkDir) })
 			return nil
 		},
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
-			"exits": exits, "eventually": eventually, "startnode": startNode, "stopnode": stopNode, "field": field, "sshagent": sshAgent,
+			"exits": exits, "eventually": eventually, "startnode": startNode, "stopnode": stopNode, "field": field, "sshagent": sshAgent, "hooknode": hookNode,
 		},
 	})
+}
+
+func hookNode(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: hooknode HOME URL")
+	}
+	home, err := hook.Open(ts.MkAbs(args[0]))
+	ts.Check(err)
+	ts.Check(home.Configure(func(c *hook.Config) { c.Nodes = args[1:] }))
+}
+
+// checkNoDefaultNode fails if a script left a hook's configuration with the default node. Such a script talks to whatever listens
+// there: the developer's own node, or that of a tour in package e2e.
+func checkNoDefaultNode(t *testing.T, dir string) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.Name() != hook.FileConfig {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		if strings.Contains(string(text), nodeDefault) {
+			t.Errorf("%s names %s: choose another node with `hooknode`", path, nodeDefault)
+		}
+		return err
+	})
+	if err != nil {
+		t.Error(err)
+	}
 }
 
 // exits runs a command and checks its exit code.
