@@ -50,7 +50,7 @@ const (
 	RefusedTime        RefusalReason = "time"        // log time goes back
 	RefusedSeal        RefusalReason = "seal"        // the region has no such seal, or the certificate is about another text
 	RefusedNoEvidence  RefusalReason = "no-evidence" // the evidence does not show contradicting checkpoints
-	RefusedLocks       RefusalReason = "locks"       // the region has not taken over the checkpoints that others are bound to
+	RefusedLocks       RefusalReason = "locks"       // the region has not taken over the other regions' locks on the origin
 	RefusedKeys        RefusalReason = "keys"        // this region needs new keys, see [View.NeedsKeys]
 	RefusedTaken       RefusalReason = "taken"       // the checkpoint does not extend one that the region took over
 )
@@ -163,7 +163,7 @@ func (m *Machine) votedFor(c *voteCommand) (*federation.Region, RefusalReason, e
 	if !ok || c.Origin == m.cfg.Region {
 		return nil, RefusedOrigin, nil
 	}
-	if taken, err := m.locksTaken(); err != nil || !taken {
+	if taken, err := m.locksTakenOn(c.Origin); err != nil || !taken {
 		return nil, RefusedLocks, err
 	}
 	if needs, err := m.needsKeys(); err != nil || needs {

@@ -245,7 +245,7 @@ func (m *Machine) reportLate(s *DocumentStep, _ int64) (taken bool, err error) {
 // report adds the digest of the region's lock report to a step. If the entry is re-executed, the report came with it.
 func (m *Machine) report(s *DocumentStep) (err error) {
 	if m.attached != nil {
-		s.Report, err = m.keepReport(s.Version, m.attached)
+		s.Report, err = m.storeReport(s.Version, m.attached)
 	} else {
 		s.Report, err = m.reportLocks(s.Version)
 	}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -14,66 +15,94 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// When the regions of a federation change, regions that voted for a checkpoint may have left it. So each region reports
-// the newest checkpoints that it is bound to when it commits to the next document. Before a region votes under that
-// document, it takes over the reports of a quorum. From then on, it votes for nothing that contradicts them.
-// docs/protocol.md says why two certificates then never contradict each other.
+// A vote for a checkpoint is a lock: the region that cast it never votes for a ledger that contradicts the checkpoint. Two quorums
+// share an honest region, so its lock keeps their certificates consistent. That argument fails when the federation's members change,
+// because the regions with the lock may leave. So locks are handed over at each change, as in the view change of PBFT:
+//
+//  1. When a region commits to the next document, it publishes its locks in a [LockReport].
+//  2. After the adoption, each region takes over the locks in a quorum of reports ([EncodeTakeLocks]). Only then may it vote again.
+//  3. Its next vote for an origin must extend every lock that it took over.
+//
+// An origin is the region whose ledger a checkpoint describes. Package consensus/choose selects the locks for step 2, and
+// "Handing over locks" in docs/protocol.md has an example and the proof.
 
-// LocksTakenMax is the most checkpoints of one origin that a region takes over.
-const LocksTakenMax = 4
+const (
+	// LocksTakenMax is the most locks on one origin that a region takes over. No lock is dropped to meet this limit.
+	// The origin stays pending instead; see [View.PendingOrigins].
+	LocksTakenMax = 4
+	// LocksReportedMax is the most locks on one origin in an honest report. It has room for the region's own last vote.
+	LocksReportedMax = LocksTakenMax + 1
+)
 
-// reportRecord names the newest lock report of this region. A report is stored and sent like a federation document.
+// LockReport has the locks that a region held when it committed to a document. A region that was offline then reports after it
+// has adopted the document.
+type LockReport struct {
+	_       struct{} `cbor:",toarray"`
+	Version int64    // of that document; 0 if there is no report
+	// Complete is false if the region missed the previous handover. It may then lack older locks of other regions.
+	Complete bool
+	Notes    [][]byte // the locks, as signed checkpoints
+	Pending  []string // origins for which the previous handover did not finish
+}
+
+// CompleteFor reports whether the report includes the locks on an origin from all earlier handovers.
+func (r *LockReport) CompleteFor(origin string) bool {
+	return r.Complete && !slices.Contains(r.Pending, origin)
+}
+
+// reportRecord points to the region's newest report. A report is too long for a ledger entry, so the entry has only its digest.
+// The text is stored and replicated like a federation document.
 type reportRecord struct {
 	_       struct{} `cbor:",toarray"`
-	Version int64    // of the document that the region committed to
+	Version int64    // see [LockReport]
 	Digest  [32]byte
 }
 
-// reportLocks records a report of the checkpoints that this region is bound to, and returns its digest.
+// The keys of [View.LeaverReport] and [View.PendingOrigins]. They use names that no region can have.
+func leaverKey() []byte  { return takenKey("!") }
+func pendingKey() []byte { return takenKey("?") }
+
+// reportLocks stores a report of this region's locks, and returns its digest.
 func (m *Machine) reportLocks(version int64) (digest [32]byte, err error) {
-	taken, err := locksTakenUnder(m.enc, m.txn)
-	if err != nil {
+	takenUnder, err1 := locksTakenUnder(m.enc, m.txn)
+	pending, err2 := pendingOrigins(m.enc, m.txn)
+	if err := errors.Join(err1, err2); err != nil {
 		return digest, err
 	}
-	text := []byte(`{"checkpoints":[`)
-	add := func(notes ...[]byte) {
-		for _, note := range notes {
-			if text[len(text)-1] != '[' {
-				text = append(text, ',')
-			}
-			text = pci.AppendString(text, string(note))
-		}
-	}
-	for i := range m.doc.Regions {
-		lock, err := lockOf(m.enc, m.txn, m.doc.Regions[i].Name)
+	var notes [][]byte
+	for _, origin := range m.doc.RegionNames() {
+		lock, err := lockOf(m.enc, m.txn, origin)
 		if err != nil {
 			return digest, err
 		}
-		add(lock.Taken...)
-		if n := len(lock.Notes); n > 0 {
-			add(lock.Notes[n-1])
+		notes = append(notes, lock.Taken...)
+		if n := len(lock.Notes); n > 0 { // the last vote extends the earlier ones
+			notes = append(notes, lock.Notes[n-1])
 		}
 	}
-	return m.keepReport(version, fmt.Appendf(text, `],"complete":%t}`, taken >= version-1))
+	text := appendStrings([]byte(`{"checkpoints":`), notes)
+	text = fmt.Appendf(text, `,"complete":%t,"pending":`, takenUnder >= version-1)
+	return m.storeReport(version, append(appendStrings(text, pending), '}'))
 }
 
-// keepReport stores a report. It was made here, or came with the entry that names it.
-func (m *Machine) keepReport(version int64, text []byte) ([32]byte, error) {
+// appendStrings appends a JSON array of strings.
+func appendStrings[T string | []byte](text []byte, list []T) []byte {
+	text = append(text, '[')
+	for i, s := range list {
+		if i > 0 {
+			text = append(text, ',')
+		}
+		text = pci.AppendString(text, string(s))
+	}
+	return append(text, ']')
+}
+
+// storeReport stores the text of a report. A voter has just made it, and a follower received it with the entry.
+func (m *Machine) storeReport(version int64, text []byte) ([32]byte, error) {
 	digest := federation.DigestOf(text)
 	m.txn.Set(documentKey(digest), text)
 	m.txn.Set(numbered(keyNamed, m.log.Size()), namingRecord(digest, false))
 	return digest, save(m.enc, m.txn, stateKeyOf(stateReport, ""), &reportRecord{Version: version, Digest: digest})
-}
-
-// LockReport has the checkpoints that a region was bound to when it committed to a document, or when it adopted the
-// document after the others.
-type LockReport struct {
-	_       struct{} `cbor:",toarray"`
-	Version int64    // of that document; 0 if there is no report
-	// Complete is true if the region had taken over the reports under the version before. Otherwise it was offline then, and
-	// reports only the checkpoints that it voted for itself.
-	Complete bool
-	Notes    [][]byte // signed checkpoints
 }
 
 // LockReport returns the region's newest report.
@@ -84,167 +113,244 @@ func (v *View) LockReport() (report LockReport, err error) {
 		return report, err
 	}
 	text, err := v.DocumentText(r.Digest)
-	var said struct {
-		Checkpoints []string
-		Complete    bool
-	}
 	if err == nil {
-		err = json.Unmarshal(text, &said)
+		report, err = parseReport(r.Version, text)
 	}
 	if err != nil {
-		return report, fmt.Errorf("report of what region %s is bound to: %w", v.region, err)
-	}
-	report.Version, report.Complete = r.Version, said.Complete
-	for _, note := range said.Checkpoints {
-		report.Notes = append(report.Notes, []byte(note))
+		return report, fmt.Errorf("lock report of region %s: %w", v.region, err)
 	}
 	return report, nil
 }
 
-// LeaverReport returns the report of the region that left the federation last. It is empty if this region did not have
-// it when it adopted that document.
+// parseReport refuses a report that is longer than an honest one can be. Re-execution cannot check a report, so a lying region can
+// publish any text. The report of a region that leaves becomes a part of a Raft command, which must stay within the decoder's limits.
+func parseReport(version int64, text []byte) (LockReport, error) {
+	var parsed struct {
+		Checkpoints, Pending []string
+		Complete             bool
+	}
+	if err := json.Unmarshal(text, &parsed); err != nil {
+		return LockReport{}, err
+	}
+	if len(parsed.Checkpoints) > federation.RegionsMax*LocksReportedMax || len(parsed.Pending) > federation.RegionsMax {
+		return LockReport{}, fmt.Errorf("it has %d checkpoints and %d pending origins, more than a region can have", len(parsed.Checkpoints), len(parsed.Pending))
+	}
+	report := LockReport{Version: version, Complete: parsed.Complete, Pending: parsed.Pending}
+	for _, note := range parsed.Checkpoints {
+		report.Notes = append(report.Notes, []byte(note))
+	}
+	size := 0
+	for _, s := range slices.Concat(parsed.Checkpoints, parsed.Pending) {
+		size += len(s)
+	}
+	if size > reportBytesMax {
+		return LockReport{}, fmt.Errorf("its checkpoints and names have %d bytes, at most %d", size, reportBytesMax)
+	}
+	return report, nil
+}
+
+// reportBytesMax limits the checkpoints and names in a report. It allows 64 bytes for a name.
+const reportBytesMax = federation.RegionsMax * (LocksReportedMax*checkpoint.NoteBytesMax + 64)
+
+// LeaverReport returns the report of the region that left the federation last. The others delete their copies of its ledger, so
+// they save the report when they adopt the document. It is empty if this region did not have it then.
 func (v *View) LeaverReport() (report LockReport, err error) {
 	_, err = loadVersioned(v.enc, v.snap, leaverKey(), &report)
 	return report, err
 }
-
-// leaverKey is the key of [View.LeaverReport]. No region has such a name.
-func leaverKey() []byte { return takenKey("!") }
 
 // locksCommand is the payload of kindLocks.
 type locksCommand struct {
 	_        struct{} `cbor:",toarray"`
 	Document int64    // version in force
 	Notes    [][]byte
+	Pending  []string
 }
 
-// EncodeTakeLocks returns the command by which a region takes over the checkpoints that a quorum of regions reported.
-// document is the version in force. Until the command is applied, the region votes for no checkpoint under that
-// version.
-func EncodeTakeLocks(document int64, notes [][]byte) []byte {
-	return encodeAttest(kindLocks, &locksCommand{Document: document, Notes: notes})
+// EncodeTakeLocks returns the command by which a region takes over the locks in a quorum of reports. document is the version in
+// force. notes must cover all those locks, except the ones on the pending origins. The region votes for no origin until the command is
+// applied, and for a pending origin until a later command covers it.
+func EncodeTakeLocks(document int64, notes [][]byte, pending ...string) []byte {
+	return encodeAttest(kindLocks, &locksCommand{Document: document, Notes: notes, Pending: pending})
 }
 
-// takeLocks applies the command of [EncodeTakeLocks]. It ignores checkpoints that their origin did not sign, so a lying
-// region cannot bind this one to a ledger that does not exist.
+// takeLocks applies the command of [EncodeTakeLocks]. The first command under a document is about all origins. Later ones
+// change only those that are still pending.
 func (m *Machine) takeLocks(c *locksCommand, res *Attested) (RefusalReason, error) {
 	res.Statement = StatedLocks
 	if m.doc == nil || c.Document != m.head.Document {
 		return RefusedDocument, nil
 	}
-	taken, err := m.locksTaken()
-	if res.Repeated = taken; taken || err != nil {
+	taken, err1 := m.locksTaken()
+	origins, err2 := pendingOrigins(m.enc, m.txn)
+	if !taken {
+		origins = slices.DeleteFunc(m.doc.RegionNames(), func(name string) bool { return name == m.cfg.Region })
+	}
+	res.Repeated = taken && len(origins) == 0
+	if err := errors.Join(err1, err2); err != nil || res.Repeated {
 		return "", err
 	}
 	if needs, err := m.needsKeys(); err != nil || needs {
 		return RefusedKeys, err
 	}
-	for _, signed := range c.Notes {
-		if err := m.takeLock(signed); err != nil {
+	notes := notesByOrigin(m.doc, c.Notes)
+	var pending []string
+	for _, origin := range origins {
+		if slices.Contains(c.Pending, origin) || len(notes[origin]) > LocksTakenMax {
+			pending = append(pending, origin)
+		} else if err := m.replaceTaken(origin, notes[origin]); err != nil {
 			return "", err
 		}
 	}
-	return "", saveVersioned(m.enc, m.txn, []byte{keyTaken}, m.head.Document)
+	return "", errors.Join(m.setPending(pending), saveVersioned(m.enc, m.txn, []byte{keyTaken}, m.head.Document))
 }
 
-func (m *Machine) takeLock(signed []byte) error {
-	c, err := OpenCheckpoint(m.doc, signed)
-	if err != nil || c.Region() == m.cfg.Region {
-		return nil //nolint:nilerr // ignored, see takeLocks
+// notesByOrigin groups signed checkpoints and removes duplicates. It ignores those that their origin did not sign, so a lying region
+// cannot lock this one on a ledger that does not exist.
+func notesByOrigin(d *federation.Document, notes [][]byte) map[string][][]byte {
+	byOrigin, seen := map[string][][]byte{}, map[checkpoint.Checkpoint]bool{}
+	for _, note := range notes {
+		if c, err := OpenCheckpoint(d, note); err == nil && !seen[*c] {
+			seen[*c] = true
+			byOrigin[c.Region()] = append(byOrigin[c.Region()], note)
+		}
 	}
-	lock, err := lockOf(m.enc, m.txn, c.Region())
+	return byOrigin
+}
+
+// replaceTaken sets the locks that the region has taken over on an origin. Those from the previous handover can go, because a
+// quorum of reports covers all that matter. A lock on an earlier generation stays, because nobody can verify it in a report.
+func (m *Machine) replaceTaken(origin string, notes [][]byte) error {
+	lock, err := lockOf(m.enc, m.txn, origin)
 	if err != nil {
 		return err
 	}
-	if lock.Last == *c || slices.ContainsFunc(lock.Taken, func(t []byte) bool { return slices.Equal(t, signed) }) {
-		return nil
+	hadAny := len(lock.Taken) > 0
+	taken := slices.DeleteFunc(lock.Taken, func(note []byte) bool {
+		c, err := UnverifiedCheckpoint(note)
+		return err == nil && c.Origin == m.doc.Origin(origin)
+	})
+	for _, note := range notes {
+		if c, err := UnverifiedCheckpoint(note); err == nil && *c != lock.Last { // the region's own vote is a lock already
+			taken = append(taken, note)
+		}
 	}
-	if len(lock.Taken) == LocksTakenMax { // ignore further ones
-		return nil
+	if len(taken) > 0 {
+		return saveVersioned(m.enc, m.txn, takenKey(origin), &lockRecord{Notes: taken})
 	}
-	lock.Taken = append(lock.Taken, signed)
-	return saveVersioned(m.enc, m.txn, takenKey(c.Region()), &lockRecord{Notes: lock.Taken})
+	if hadAny {
+		m.txn.Delete(takenKey(origin))
+	}
+	return nil
 }
 
-// locksTaken reports whether the region may vote under the document in force.
-func (m *Machine) locksTaken() (bool, error) { return locksTakenFor(m.enc, m.txn, m.head.Document) }
+// PendingOrigins returns the origins whose locks the region could not take over yet. They get no votes from it.
+func (v *View) PendingOrigins() ([]string, error) { return pendingOrigins(v.enc, v.snap) }
 
-func locksTakenFor(e encoding, g store.Getter, document int64) (bool, error) {
-	taken, err := locksTakenUnder(e, g)
-	return taken == document, err
+func pendingOrigins(e encoding, g store.Getter) (origins []string, err error) {
+	_, err = loadVersioned(e, g, pendingKey(), &origins)
+	return origins, err
 }
 
-// locksTakenUnder returns the newest version of the document under which the region has taken over reports.
+func (m *Machine) setPending(origins []string) error {
+	if was, err := pendingOrigins(m.enc, m.txn); err != nil || slices.Equal(was, origins) {
+		return err
+	}
+	return saveVersioned(m.enc, m.txn, pendingKey(), origins)
+}
+
+// LocksTaken reports whether the region has taken over the locks under the document in force, except those on [View.PendingOrigins].
+func (v *View) LocksTaken() (bool, error) {
+	version, err := locksTakenUnder(v.enc, v.snap)
+	return version == v.head.Document, err
+}
+
+func (m *Machine) locksTaken() (bool, error) {
+	version, err := locksTakenUnder(m.enc, m.txn)
+	return version == m.head.Document, err
+}
+
+// locksTakenOn reports whether the handover is finished for an origin, so that the region may vote for it.
+func (m *Machine) locksTakenOn(origin string) (bool, error) {
+	taken, err1 := m.locksTaken()
+	pending, err2 := pendingOrigins(m.enc, m.txn)
+	return taken && !slices.Contains(pending, origin), errors.Join(err1, err2)
+}
+
+// locksTakenUnder returns the version of the document under which the region last took over locks.
 func locksTakenUnder(e encoding, g store.Getter) (version int64, err error) {
 	version = 1 // nobody voted before the first version
 	_, err = loadVersioned(e, g, []byte{keyTaken}, &version)
 	return version, err
 }
 
-// LocksTaken reports whether the region may vote under the document in force; see [EncodeTakeLocks].
-func (v *View) LocksTaken() (bool, error) { return locksTakenFor(v.enc, v.snap, v.head.Document) }
-
-// forgetLocks removes the votes and the evidence about regions that leave with the next document or begin a new generation.
-// If such a region keeps the entries that this region voted for, its new ledger must still have them.
+// forgetLocks deletes the locks and the evidence that the next document makes obsolete.
 func (m *Machine) forgetLocks(next *federation.Document) error {
 	for i := range m.doc.Regions {
 		was := &m.doc.Regions[i]
-		r, ok := next.Region(was.Name)
-		if ok && r.Generation == was.Generation {
-			if r.LogKey != was.LogKey { // nobody can check the evidence any more, and the others have agreed to the new key
-				m.txn.Delete(evidenceKey(was.Name))
-			}
-			continue
-		}
-		lock, err := lockOf(m.enc, m.txn, was.Name)
-		if err != nil {
-			return err
-		}
-		m.txn.Delete(lockKey(was.Name))
-		m.txn.Delete(takenKey(was.Name))
-		m.txn.Delete(evidenceKey(was.Name))
-		if !ok {
-			continue
-		}
-		if note := lock.boundWithin(r.Keeps.Entries, m.doc.Origin(was.Name)); note != nil {
-			if err := saveVersioned(m.enc, m.txn, takenKey(was.Name), &lockRecord{Notes: [][]byte{note}}); err != nil {
+		if !m.doc.SameLedger(next, was.Name) {
+			if err := m.forgetGeneration(was.Name, next); err != nil {
 				return err
 			}
+		} else if r, _ := next.Region(was.Name); r.LogKey != was.LogKey {
+			m.txn.Delete(evidenceKey(was.Name)) // nobody can check it any more, and the others have agreed to the new key
+		}
+	}
+	pending, err := pendingOrigins(m.enc, m.txn)
+	if err != nil {
+		return err
+	}
+	return m.setPending(slices.DeleteFunc(pending, func(origin string) bool { return !m.doc.SameLedger(next, origin) }))
+}
+
+// forgetGeneration deletes the records about an origin that leaves or begins a new generation. If the new generation keeps
+// entries that this region voted for, one lock stays, so that the origin cannot rewrite them.
+func (m *Machine) forgetGeneration(origin string, next *federation.Document) error {
+	lock, err := lockOf(m.enc, m.txn, origin)
+	if err != nil {
+		return err
+	}
+	m.txn.Delete(lockKey(origin))
+	m.txn.Delete(takenKey(origin))
+	m.txn.Delete(evidenceKey(origin))
+	if r, ok := next.Region(origin); ok {
+		if note := lock.lastVoteUpTo(r.Keeps.Entries, m.doc.Origin(origin)); note != nil {
+			return saveVersioned(m.enc, m.txn, takenKey(origin), &lockRecord{Notes: [][]byte{note}})
 		}
 	}
 	return nil
 }
 
-// boundWithin returns the newest checkpoint of at most size entries for which this region voted, or nil. If the origin got no vote in its present generation,
-// that is the one from the generation before.
-func (l *Lock) boundWithin(size int64, origin string) []byte {
+// lastVoteUpTo returns the newest checkpoint of at most size entries that this region voted for, or nil. generation is the origin
+// line of the present generation's checkpoints. If that generation got no such vote, the result is the vote that [Machine.forgetGeneration]
+// kept from an earlier one.
+func (l *Lock) lastVoteUpTo(size int64, generation string) []byte {
 	for _, note := range slices.Backward(l.Notes) {
 		if c, err := UnverifiedCheckpoint(note); err == nil && c.Size <= size {
 			return note
 		}
 	}
-	for _, note := range l.Taken {
-		if c, err := UnverifiedCheckpoint(note); err == nil && c.Size <= size && c.Origin != origin { // others reported those of this generation
+	for _, note := range l.Taken { // those of the present generation are other regions' votes
+		if c, err := UnverifiedCheckpoint(note); err == nil && c.Size <= size && c.Origin != generation {
 			return note
 		}
 	}
 	return nil
 }
 
-// extendsTaken reports whether a checkpoint extends all checkpoints that the region has taken over. Each needs its own
-// proof.
+// extendsTaken reports whether a checkpoint extends all locks that the region has taken over. proofs has a consistency proof for each.
 func (l *Lock) extendsTaken(next *checkpoint.Checkpoint, proofs []tlog.TreeProof) bool {
-	if len(proofs) != len(l.Taken) {
-		return false
-	}
-	for i, signed := range l.Taken {
-		c, err := UnverifiedCheckpoint(signed)
-		if err != nil || next.Size < c.Size || next.Size == c.Size && next.Root != c.Root || len(proofs[i]) > checkpoint.ProofHashesMax ||
-			next.Size > c.Size && ledger.CheckConsistency(proofs[i], next.Size, next.Root, c.Size, c.Root) != nil {
+	return slices.EqualFunc(l.Taken, proofs, func(note []byte, proof tlog.TreeProof) bool {
+		c, err := UnverifiedCheckpoint(note)
+		switch {
+		case err != nil, next.Size < c.Size, len(proof) > checkpoint.ProofHashesMax:
 			return false
+		case next.Size == c.Size:
+			return next.Root == c.Root
+		default:
+			return ledger.CheckConsistency(proof, next.Size, next.Root, c.Size, c.Root) == nil
 		}
-	}
-	return true
+	})
 }
 
 // OpenCheckpoint verifies a signed checkpoint of one of the document's regions and returns it. The region may have

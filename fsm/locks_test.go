@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"testing"
 
+	"golang.org/x/mod/sumdb/tlog"
+
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
@@ -47,6 +49,31 @@ func TestRegionThatJoinsIsBoundByOthers(t *testing.T) {
 	for _, l := range []*origin{o, fork} {
 		r.attest(fsm.EncodeVote("b", 2, l.at(20), nil, l.proof(10, 20), l.proof(10, 20)), fsm.RefusedTaken)
 	}
+}
+
+// TestNoLockIsDroppedForTheLimit: an origin with too many locks gets no votes until a later command has few enough. Other origins are not affected.
+func TestNoLockIsDroppedForTheLimit(t *testing.T) {
+	fed := testfed.New(4, 3, testfed.Later(2))
+	o := newOrigin(t, fed, 40, 40, "")
+	var notes [][]byte
+	var proofs []tlog.TreeProof
+	for size := range int64(fsm.LocksTakenMax + 1) {
+		notes, proofs = append(notes, o.at(1+size)), append(proofs, o.proof(1+size, 20))
+	}
+	r := newRig(t, fed)
+	r.attest(fsm.EncodeTakeLocks(2, notes, "c"), "")
+	r.attest(fsm.EncodeVote("b", 2, o.at(20), nil, proofs[:fsm.LocksTakenMax]...), fsm.RefusedLocks)
+	r.attest(fsm.EncodeVote("c", 2, o.atBy("c", 20), nil), fsm.RefusedLocks)
+	r.attest(fsm.EncodeVote("d", 2, o.atBy("d", 20), nil), "")
+	r.checked()
+
+	r.attest(fsm.EncodeTakeLocks(2, append(notes[1:], o.atBy("d", 35)), "c", "d"), "") // d is finished, and stays so
+	r.attest(fsm.EncodeVote("b", 2, o.at(20), nil, proofs[1:]...), "")
+	r.attest(fsm.EncodeVote("c", 2, o.atBy("c", 20), nil), fsm.RefusedLocks)
+	r.attest(fsm.EncodeVote("d", 2, o.atBy("d", 30), o.proof(20, 30)), "")
+	r.attest(fsm.EncodeTakeLocks(2, nil), "")
+	r.attest(fsm.EncodeVote("c", 2, o.atBy("c", 20), nil), "")
+	r.checked()
 }
 
 // TestNewKeysKeepTheLedger: a region that got new keys is still bound by what it signed before. Its former key signs nothing new, and nobody who

@@ -86,7 +86,8 @@ type replica struct {
 	source string // fork that it follows; "" is the region's own ledger
 }
 
-func newWorld(t testing.TB, regions, voters int) *world {
+// newWorld returns a federation in which the regions have taken over all locks, except those on the pending origins.
+func newWorld(t testing.TB, regions, voters int, pending ...string) *world {
 	t.Helper()
 	fed := testfed.New(regions, voters, testfed.Open, testfed.Later(2))
 	w := &world{t: t, fed: fed, now: start, regions: map[string]*zone{}, nodes: map[string]*node{}, certs: map[string][][]byte{}, notes: map[string][]byte{},
@@ -100,7 +101,7 @@ func newWorld(t testing.TB, regions, voters int) *world {
 			w.nodes[n.id] = n
 			z.nodes = append(z.nodes, n)
 		}
-		z.log = append(z.log, fsm.EncodeGenesis(w.now, fed.Document.Canonical()), fsm.EncodeTakeLocks(fed.Document.Version, nil))
+		z.log = append(z.log, fsm.EncodeGenesis(w.now, fed.Document.Canonical()), fsm.EncodeTakeLocks(fed.Document.Version, nil, pending...))
 	}
 	for _, n := range w.all() {
 		n.start()

@@ -42,6 +42,14 @@ func (r *region) votedSize() int64 {
 	return r.votes[len(r.votes)-1].Size
 }
 
+// takenSize returns the size of the largest lock that was taken over from other regions, or 0.
+func (r *region) takenSize() (size int64) {
+	for i := range r.taken {
+		size = max(size, r.taken[i].Size)
+	}
+	return size
+}
+
 func (r *region) knows(n signed) bool {
 	same := func(o signed) bool { return o.Checkpoint == n.Checkpoint }
 	return slices.ContainsFunc(r.votes, same) || slices.ContainsFunc(r.notes, same)
@@ -120,7 +128,8 @@ func (m *Machine) voteByCopy(r *region, v *fsm.View) error {
 		return err
 	}
 	// The region does not sign what it sealed under an earlier document any more.
-	number, err := v.SealUnder(m.cfg.Document.Version, max(r.votedSize(), r.certified.Size)+1)
+	takenSize := r.takenSize()
+	number, err := v.SealUnder(m.cfg.Document.Version, max(r.votedSize()+1, r.certified.Size+1, takenSize))
 	if err != nil {
 		return err
 	}
@@ -134,6 +143,12 @@ func (m *Machine) voteByCopy(r *region, v *fsm.View) error {
 	for len(r.notes) > 0 {
 		n := r.notes[0]
 		switch {
+		case n.Size < takenSize:
+			// Skip it. Otherwise a liar could stop the votes for an honest origin by reporting its second uncertified checkpoint.
+			if err := m.refuse(r, &n.Checkpoint, certificate.RefusedNotExtending, "other regions are bound to a larger checkpoint"); err != nil {
+				return err
+			}
+			r.notes = r.notes[1:]
 		case seal != nil && n.Size == seal.Size:
 			r.wants = false
 			if n.Checkpoint != *seal.Checkpoint() {
@@ -204,9 +219,6 @@ func (m *Machine) proposeVote(r *region, v *fsm.View, n signed) error {
 func takenProofs(r *region, v *fsm.View, n signed) (proofs []tlog.TreeProof, refusal string, err error) {
 	for i := range r.taken {
 		c := &r.taken[i].Checkpoint
-		if n.Size < c.Size {
-			return nil, "other regions are bound to a larger checkpoint", nil
-		}
 		if same, err := sameRoot(v, c); err != nil || !same {
 			return nil, "it does not extend a checkpoint that another region is bound to", err
 		}

@@ -58,7 +58,7 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	}
 	taken, err := d.takeLocks(ctx, raft, f.Document)
 	if err != nil {
-		d.Log.Debug("this region cannot vote on the next federation document yet: it could not take over the other regions' locks", "error", err)
+		d.Log.Debug("this region cannot take over the other regions' locks yet", "error", err)
 	}
 	if round := f.Choices[f.Region].Round(); round != d.round || d.roundSince.IsZero() {
 		d.round, d.roundSince = round, time.Now()

@@ -26,7 +26,6 @@ type cluster struct {
 type leader struct {
 	*testregion.Region
 	driver   *choose.Driver
-	operator *testfed.Sender
 	commands int
 }
 
@@ -53,7 +52,7 @@ func newCluster(t *testing.T, regions int) *cluster {
 			}
 			return fsm.WithView(c.regions[region].Machine, read)
 		}
-		c.regions[name] = &leader{Region: r, operator: c.fed.Operator(name, testregion.Start), driver: &choose.Driver{
+		c.regions[name] = &leader{Region: r, driver: &choose.Driver{
 			Ledgers:   choose.Ledgers{Region: name, Document: r.Machine.InForce, Read: read},
 			CosignKey: func() (pci.Signer, error) { return c.fed.Cosign[name], nil }, Log: slog.New(slog.DiscardHandler)}}
 	}
@@ -85,15 +84,20 @@ func (c *cluster) change(change func(*federation.Document)) {
 	for _, name := range c.fed.Document.RegionNames() {
 		l, data := c.regions[name], next.Adopts()
 		data["region"] = name
-		proof := l.operator.Sign(fsm.ActionFederationApprove, data, "")
+		l.Now += 600_000 // a new sender repeats the nonces of the last one
+		proof := c.fed.Operator(name, l.Now).Sign(fsm.ActionFederationApprove, data, "")
 		if rec := l.Apply(fsm.EncodeAdopt(l.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() {
 			c.t.Fatalf("approval in region %s: %v %s", name, rec.Code, rec.Message())
 		}
 	}
 	c.settle()
+	was := c.fed.Document
 	c.fed = next
 	for _, name := range next.Document.RegionNames() {
 		l := c.regions[name]
+		if !was.SameLedger(next.Document, name) {
+			continue
+		}
 		if taken, err := l.View().LocksTaken(); err != nil || !taken || l.Machine.InForce().Version != next.Document.Version {
 			c.t.Fatalf("region %s has version %d, want %d. It has taken over the locks: %v, %v", name, l.Machine.InForce().Version, next.Document.Version, taken, err)
 		}

@@ -1,51 +1,68 @@
 package choose
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// takeLocks takes over the locks that a quorum of the regions had before the document in force, unless this region has done so already.
-// Until then, it votes for no other region. A region that needs new keys must get them first.
+// After each change of the document, a region takes over the locks in a quorum of reports; fsm/locks.go says why. This file selects
+// them. Safety depends on the selection, because the state machine cannot read the other regions' reports.
+
+// takeLocks takes the next step of the handover, if one is left. taken is true if the region may vote on a further document. Pending
+// origins do not delay that, or an origin that forked could block its own removal.
 func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document) (taken bool, err error) {
-	l, needsKeys := d.Ledgers, false
+	l := d.Ledgers
+	var needsKeys bool
+	var origins []string // whose locks are missing
 	err = l.Read(l.Region, func(v *fsm.View) error {
-		var err1, err2 error
+		var err1, err2, err3 error
 		taken, err1 = v.LocksTaken()
 		needsKeys, err2 = v.NeedsKeys()
-		return errors.Join(err1, err2)
+		origins, err3 = v.PendingOrigins()
+		return errors.Join(err1, err2, err3)
 	})
-	if err != nil || taken || needsKeys {
-		return taken && !needsKeys, err
-	}
-	if l.beganTogether(doc) {
-		_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, nil))
+	switch {
+	case err != nil || needsKeys:
 		return false, err
+	case taken && len(origins) == 0:
+		return true, nil
+	case l.beganTogether(doc):
+		_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, nil))
+		return taken, err
+	case !taken:
+		origins = slices.DeleteFunc(doc.RegionNames(), func(name string) bool { return name == l.Region })
 	}
 	before, err := l.previous(doc)
 	if err != nil {
-		return false, fmt.Errorf("the version before: %w", err)
+		return taken, fmt.Errorf("the version before: %w", err)
 	}
 	if own, err := query(l, l.Region, (*fsm.View).LockReport); err != nil {
-		return false, err
+		return taken, err
 	} else if own.Version < doc.Version && before.SameLedger(doc, l.Region) && len(before.Regions) > 1 {
-		return false, raft.StepDocument(&fsm.DocumentStep{Step: fsm.StepReport, Version: doc.Version}, nil, fsm.LockReport{})
+		// This region did not commit to the document, so it has not reported yet. Others may need its report for their quorum.
+		return taken, raft.StepDocument(&fsm.DocumentStep{Step: fsm.StepReport, Version: doc.Version}, nil, fsm.LockReport{})
 	}
-	reports, err := l.lockReports(before, doc)
+	h, err := l.readHandover(before, doc)
 	if err != nil {
-		return false, err
+		return taken, err
 	}
-	_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, selectLocks(doc, reports, l.inCopy)))
-	return false, err
+	notes, pending := l.selectLocks(h, origins)
+	if taken && len(pending) == len(origins) {
+		return true, nil // no progress, so no command
+	}
+	if len(pending) > 0 {
+		d.Log.Warn("this region does not vote for some regions until its copies of their ledgers contain the checkpoints that others voted for; "+
+			"if this lasts, such a region has signed two ledgers and must be readmitted", "regions", pending)
+	}
+	_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, notes, pending...))
+	return taken, err
 }
 
 // previous returns the version of the document before doc.
@@ -66,89 +83,153 @@ func (l Ledgers) beganTogether(doc *federation.Document) bool {
 	})
 }
 
-// lockReports returns the locks that the regions of the version before have reported. It returns an error if there are too few reports.
-func (l Ledgers) lockReports(before, doc *federation.Document) (reports [][][]byte, err error) {
-	complete := 0
-	count := func(r fsm.LockReport, err error) error {
-		if err == nil && r.Version >= doc.Version {
-			reports = append(reports, r.Notes)
-			if r.Complete {
-				complete++
-			}
-		}
-		return err
-	}
-	if err := count(query(l, l.Region, (*fsm.View).LeaverReport)); err != nil {
+// handover has the reports of the regions of the previous document, as far as this node knows them.
+type handover struct {
+	before, doc *federation.Document
+	reports     []report
+}
+
+type report struct {
+	fsm.LockReport
+	notes map[string][][]byte // by origin; their signatures are not verified yet
+}
+
+// readHandover reads the reports. It fails if there are too few.
+func (l Ledgers) readHandover(before, doc *federation.Document) (*handover, error) {
+	h := &handover{before: before, doc: doc}
+	leaver, err := query(l, l.Region, (*fsm.View).LeaverReport)
+	if err != nil {
 		return nil, err
 	}
+	h.add(leaver)
 	for _, name := range before.RegionNames() {
 		if !before.SameLedger(doc, name) {
 			continue
 		}
-		if err := count(query(l, name, (*fsm.View).LockReport)); err != nil && name == l.Region { // without a copy, another region counts as silent
-			return nil, err
+		if r, err := query(l, name, (*fsm.View).LockReport); err == nil { // otherwise the region counts as silent
+			h.add(r)
 		}
 	}
-	need, honest := federation.DecisionQuorum(len(before.Regions)), federation.FaultsTolerated(len(before.Regions))+1
-	if len(before.Regions) > 1 && (len(reports) < need || complete < honest) {
-		return nil, fmt.Errorf("%d of %d regions have reported, as far as this node knows, and %d of %d completely", len(reports), need, complete, honest)
+	complete := 0
+	for i := range h.reports {
+		if h.reports[i].Complete {
+			complete++
+		}
 	}
-	return reports, nil
+	if !h.enough(len(h.reports), complete) {
+		return nil, fmt.Errorf("this node has the reports of %d of %d regions, and %d of them are complete", len(h.reports), len(before.Regions), complete)
+	}
+	return h, nil
 }
 
-// inCopy reports whether this node's copy of the ledger contains a checkpoint.
-func (l Ledgers) inCopy(c *checkpoint.Checkpoint) (found bool) {
-	if c.Region() == l.Region {
-		return false
+// add adds a report, unless it is from an earlier handover. A later one counts, because a region's locks only grow.
+func (h *handover) add(r fsm.LockReport) {
+	if r.Version < h.doc.Version {
+		return
 	}
-	_ = l.Read(c.Region(), func(v *fsm.View) error { // without a copy, the checkpoint counts as missing
-		root, err := v.Ledger().Root(c.Size)
-		found = err == nil && root == c.Root
-		return nil
-	})
-	return found
+	notes := map[string][][]byte{}
+	for _, note := range r.Notes {
+		// Only a lying region exceeds the limit, and safety does not depend on its report.
+		if c, err := fsm.UnverifiedCheckpoint(note); err == nil && len(notes[c.Region()]) < fsm.LocksReportedMax {
+			notes[c.Region()] = append(notes[c.Region()], note)
+		}
+	}
+	h.reports = append(h.reports, report{r, notes})
 }
 
-// selectLocks chooses which reported checkpoints to take over, at most [fsm.LocksTakenMax] for each origin.
-// If copies contain some of them, it takes the largest of those, because it implies the others. A dishonest region can report anything.
-// So selectLocks ignores checkpoints without the origin's signature, and prefers the newest one of each report.
-func selectLocks(d *federation.Document, reports [][][]byte, inCopy func(*checkpoint.Checkpoint) bool) [][]byte {
+// enough reports whether a number of reports cover every checkpoint that was certified before the previous document. A quorum
+// includes an honest region that voted for the recent ones. Among f+1 complete reports, an honest one has the older ones.
+func (h *handover) enough(reports, complete int) bool {
+	n := len(h.before.Regions)
+	return n == 1 || reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
+}
+
+// selectLocks returns the locks to take over on the given origins, and the origins that stay pending.
+func (l Ledgers) selectLocks(h *handover, origins []string) (notes [][]byte, pending []string) {
+	for _, origin := range origins {
+		var selected [][]byte
+		var ok bool
+		// All comparisons use one view, because a copy can be rebuilt from another fork at any time.
+		if err := l.Read(origin, func(v *fsm.View) error {
+			selected, ok = h.locksOn(origin, func(c *checkpoint.Checkpoint) bool {
+				root, err := v.Ledger().Root(c.Size)
+				return err == nil && root == c.Root
+			})
+			return nil
+		}); err != nil {
+			selected, ok = h.locksOn(origin, func(*checkpoint.Checkpoint) bool { return false })
+		}
+		if notes = append(notes, selected...); !ok {
+			pending = append(pending, origin)
+		}
+	}
+	return notes, pending
+}
+
+// lock is a reported checkpoint with a valid signature of its origin.
+type lock struct {
+	checkpoint.Checkpoint
+	note []byte
+}
+
+// locksOn returns at most [fsm.LocksTakenMax] checkpoints of an origin that cover all locks in enough reports. ok is false if it finds no
+// such set. inCopy reports whether this node's copy of the origin's ledger contains a checkpoint.
+//
+// The checkpoints in the copy need only one place, because the largest extends the others. Every other checkpoint needs its own. A report
+// counts only if all its checkpoints have a place. Reports that need the fewest places go first. So once the copy has caught up with
+// an honest origin, the honest reports all count, whatever the others contain.
+func (h *handover) locksOn(origin string, inCopy func(*checkpoint.Checkpoint) bool) (notes [][]byte, ok bool) {
+	if !h.before.SameLedger(h.doc, origin) {
+		return nil, true // the ledger or its generation begins with this document, so nobody has voted for it before
+	}
 	type candidate struct {
-		origin string
-		order  int64 // negative if a copy contains it
-		note   []byte
+		complete bool
+		missing  []lock // from the copy
 	}
-	var all []candidate
-	for _, notes := range reports {
-		taken := map[string]int64{}
-		for _, note := range slices.Backward(notes) { // a region's own votes come after those that it took over
-			c, err := fsm.OpenCheckpoint(d, note)
-			if err != nil || taken[c.Region()] > fsm.LocksTakenMax {
-				continue
+	var largest lock // in the copy
+	candidates := make([]candidate, len(h.reports))
+	for i := range h.reports {
+		candidates[i].complete = h.reports[i].CompleteFor(origin)
+		for _, note := range h.reports[i].notes[origin] {
+			switch c, err := fsm.OpenCheckpoint(h.doc, note); {
+			case err != nil: // the origin did not sign it
+			case !inCopy(c):
+				candidates[i].missing = append(candidates[i].missing, lock{*c, note})
+			case c.Size > largest.Size:
+				largest = lock{*c, note}
 			}
-			order := taken[c.Region()]
-			taken[c.Region()]++
-			if inCopy(c) {
-				order = -c.Size
+		}
+	}
+	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(len(a.missing), len(b.missing)) })
+	var selected []lock
+	if largest.note != nil {
+		selected = append(selected, largest)
+	}
+	reports, complete := 0, 0
+	for _, c := range candidates {
+		if both := union(selected, c.missing); len(both) <= fsm.LocksTakenMax {
+			selected, reports = both, reports+1
+			if c.complete {
+				complete++
 			}
-			all = append(all, candidate{c.Region(), order, note})
 		}
 	}
-	slices.SortStableFunc(all, func(a, b candidate) int {
-		return cmp.Or(strings.Compare(a.origin, b.origin), cmp.Compare(a.order, b.order), bytes.Compare(a.note, b.note))
-	})
-	var list [][]byte
-	count := 0 // for this origin
-	for i, c := range all {
-		if i == 0 || all[i-1].origin != c.origin {
-			count = 0
-		}
-		same := func(note []byte) bool { return bytes.Equal(note, c.note) }
-		if count == fsm.LocksTakenMax || count > 0 && c.order < 0 || slices.ContainsFunc(list[len(list)-count:], same) {
-			continue
-		}
-		list = append(list, c.note)
-		count++
+	if !h.enough(reports, complete) {
+		return nil, false
 	}
-	return list
+	for i := range selected {
+		notes = append(notes, selected[i].note)
+	}
+	return notes, true
+}
+
+// union returns a new list with the checkpoints of a, and those of b that are not among them.
+func union(a, b []lock) []lock {
+	all := slices.Clone(a)
+	for i := range b {
+		if !slices.ContainsFunc(all, func(l lock) bool { return l.Checkpoint == b[i].Checkpoint }) {
+			all = append(all, b[i])
+		}
+	}
+	return all
 }

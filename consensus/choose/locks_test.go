@@ -4,35 +4,108 @@ import (
 	"slices"
 	"testing"
 
+	"pgregory.net/rapid"
+
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/testfed"
 )
 
-// TestDishonestReportHidesNothing: a region reports thousands of real and invented checkpoints. The command must stay short,
-// and must still contain the locks of honest regions.
-func TestDishonestReportHidesNothing(t *testing.T) {
+// note returns a checkpoint of region b that a region has signed. The first byte of the root says which fork it belongs to.
+func note(t *testing.T, fed *testfed.Federation, signer string, size int64, fork byte) []byte {
+	t.Helper()
+	c := &checkpoint.Checkpoint{Origin: fed.Document.Origin("b"), Size: size, Root: [32]byte{fork}, Document: 1, DocumentDigest: fed.Document.Digest()}
+	signed, err := checkpoint.Sign(c, fed.LogKeys[signer])
+	if err != nil {
+		t.Fatal(err)
+	}
+	return signed
+}
+
+// copyOf stands for a copy of one fork with a number of entries.
+func copyOf(fork byte, size int64) func(*checkpoint.Checkpoint) bool {
+	return func(c *checkpoint.Checkpoint) bool { return c.Root[0] == fork && c.Size <= size }
+}
+
+func newHandover(fed *testfed.Federation, reports ...fsm.LockReport) *handover {
+	h := &handover{before: fed.Document, doc: fed.Next(testfed.Stricter).Document}
+	for _, r := range reports {
+		r.Version = h.doc.Version
+		h.add(r)
+	}
+	return h
+}
+
+func TestLocksOnAnOrigin(t *testing.T) {
 	fed := testfed.New(4, 1)
-	names := testfed.RegionNames(4)
-	note := func(origin, signer string, size int64, root byte) []byte {
-		signed, err := checkpoint.Sign(&checkpoint.Checkpoint{Origin: fed.Document.Origin(origin), Size: size, Root: [32]byte{root}, Document: 1, DocumentDigest: fed.Document.Digest()}, fed.LogKeys[signer])
-		if err != nil {
-			t.Fatal(err)
+	locks := func(sizes ...int64) fsm.LockReport {
+		r := fsm.LockReport{Complete: true}
+		for _, size := range sizes {
+			r.Notes = append(r.Notes, note(t, fed, "b", size, 1))
 		}
-		return signed
+		return r
 	}
-	liar, honest := names[0], names[1]
-	var flood [][]byte
-	for size := range int64(1000) {
-		flood = append(flood, note(liar, liar, 100+size, 2), note(honest, liar, 100+size, 2))
+	pending := func(r fsm.LockReport) fsm.LockReport { r.Pending = []string{"b"}; return r }
+	invented, replayed := locks(), locks()
+	for size := range int64(200) {
+		invented.Notes = append(invented.Notes, note(t, fed, "d", 100+size, 1))
+		replayed.Notes = append(replayed.Notes, note(t, fed, "b", 100+size, 1))
 	}
-	bound, older, newer := note(liar, liar, 50, 1), note(honest, honest, 7, 1), note(honest, honest, 9, 1)
-	list := selectLocks(fed.Document, [][][]byte{flood, {older, bound}, {newer}}, func(c *checkpoint.Checkpoint) bool { return c.Root[0] == 1 && c.Size < 50 })
-	has := func(want []byte) bool {
-		return slices.ContainsFunc(list, func(note []byte) bool { return string(note) == string(want) })
+	for _, c := range []struct {
+		name    string
+		copied  int64
+		reports []fsm.LockReport
+		want    []int64 // nil if the origin stays pending
+	}{
+		{"the largest in the copy covers the others", 9, []fsm.LockReport{locks(1, 2, 3), locks(9), locks(7, 8)}, []int64{9}},
+		{"at the limit", 1, []fsm.LockReport{locks(1), locks(2, 3), locks(3, 4)}, []int64{1, 2, 3, 4}},
+		{"above the limit", 1, []fsm.LockReport{locks(1), locks(2, 3), locks(4, 5)}, nil},
+		{"a liar invents checkpoints", 9, []fsm.LockReport{invented, locks(7), locks(9)}, []int64{9}},
+		{"a liar replays checkpoints that the copy lacks", 7, []fsm.LockReport{replayed, locks(7), locks(8), locks(9)}, []int64{7, 8, 9}},
+		{"the quorum needs that liar", 7, []fsm.LockReport{replayed, locks(7), locks(9)}, nil},
+		{"and the copy has caught up", 999, []fsm.LockReport{replayed, locks(7), locks(9)}, []int64{104}},
+		{"a liar calls the origin pending", 9, []fsm.LockReport{pending(locks()), locks(7), locks(9)}, []int64{9}},
+		{"only one report has the older locks", 9, []fsm.LockReport{pending(locks(8)), pending(locks(7)), locks(9)}, nil},
+	} {
+		notes, ok := newHandover(fed, c.reports...).locksOn("b", copyOf(1, c.copied))
+		if ok != (c.want != nil) || !slices.EqualFunc(notes, locks(c.want...).Notes, slices.Equal) {
+			t.Errorf("%s: finished: %v, with the locks %s; want the sizes %d", c.name, ok, notes, c.want)
+		}
 	}
-	if len(list) != fsm.LocksTakenMax+1 || !has(bound) || !has(newer) || has(older) {
-		t.Errorf("%d checkpoints are taken over, with what an honest region is bound to: %v. Of an honest origin the newest: %v, an older one: %v", len(list), has(bound), has(newer), has(older))
+}
+
+// TestCertifiedLockIsNeverLeftOut: whatever liars report and whichever fork the copy has, the selection covers a checkpoint
+// that a quorum voted for, or the origin stays pending.
+func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
+	const regions, certified = 10, 6
+	fed := testfed.New(regions, 1)
+	var all [][]byte
+	for size := range int64(8) {
+		all = append(all, note(t, fed, "b", 1+size, 1), note(t, fed, "b", 1+size, 2))
+	}
+	outcomes := map[bool]int{}
+	rapid.Check(t, func(rt *rapid.T) {
+		reports := make([]fsm.LockReport, regions)
+		for i := range reports {
+			reports[i] = fsm.LockReport{Complete: true, Notes: rapid.SliceOfN(rapid.SampledFrom(all), 0, 3).Draw(rt, "locks")}
+			if i < federation.Quorum(regions)-federation.FaultsTolerated(regions) { // the honest regions of the quorum
+				reports[i].Notes = append(reports[i].Notes, note(t, fed, "b", rapid.Int64Range(certified, 8).Draw(rt, "voted"), 1))
+			}
+		}
+		known := rapid.Permutation(reports).Draw(rt, "order")[:rapid.IntRange(7, regions).Draw(rt, "known")]
+		notes, ok := newHandover(fed, known...).locksOn("b", copyOf(rapid.ByteRange(1, 2).Draw(rt, "fork"), rapid.Int64Range(0, 8).Draw(rt, "copied")))
+		covered := slices.ContainsFunc(notes, func(note []byte) bool {
+			c, err := fsm.UnverifiedCheckpoint(note)
+			return err == nil && c.Root[0] == 1 && c.Size >= certified
+		})
+		if outcomes[ok]++; ok && !covered || len(notes) > fsm.LocksTakenMax {
+			rt.Fatalf("took over %s, want at most %d locks that cover %d entries of fork 1", notes, fsm.LocksTakenMax, certified)
+		}
+	})
+	t.Logf("finished %d times, pending %d times", outcomes[true], outcomes[false])
+	if outcomes[true] == 0 {
+		t.Error("the handover never finished, so nothing was checked")
 	}
 }
 

@@ -1,0 +1,36 @@
+package attest_test
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
+)
+
+// TestLockOnALaterSealDoesNotStopVotes: a lying region reports the second uncertified checkpoint of an honest origin, and the others take it over.
+// They cannot vote for the first one any more, so they must skip it.
+func TestLockOnALaterSealDoesNotStopVotes(t *testing.T) {
+	w := newWorld(t, 4, 1, "a")
+	origin := w.regions["a"]
+	origin.sealed(w, 1)
+	origin.sealed(w, 1)
+	second, err := fsm.Query(origin.nodes[0].m, (*fsm.View).LastSeal)
+	w.check(err)
+	note, err := checkpoint.Sign(second.Checkpoint(), w.fed.LogKeys["a"])
+	w.check(err)
+	for _, z := range w.regions {
+		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, [][]byte{note}))
+	}
+	for range 10 {
+		for _, n := range w.all() {
+			n.zone.commit()
+			n.zone.applyAll()
+			n.follow("a")
+		}
+		w.deliver(func(packet) bool { return true })
+		w.tick(1000)
+	}
+	if st := origin.nodes[0].att.Status(); st.Waiting > 0 {
+		t.Errorf("%d seals still wait for a certificate, want none; the last events:\n%s", st.Waiting, last(w.out.String(), 12))
+	}
+}

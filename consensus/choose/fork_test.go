@@ -1,0 +1,100 @@
+package choose_test
+
+import (
+	"testing"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/internal/testregion"
+)
+
+// vote proposes a vote of a region for a checkpoint of region b, with the best proofs that the ledger can give.
+func (c *cluster) vote(region string, of ledger.View, size int64) fsm.RefusalReason {
+	c.t.Helper()
+	doc := c.fed.Document
+	root, err1 := of.Root(size)
+	note, err2 := checkpoint.Sign(&checkpoint.Checkpoint{Origin: doc.Origin("b"), Size: size, Root: root, TimeMillis: testregion.Start,
+		Document: doc.Version, DocumentDigest: doc.Digest()}, c.fed.LogKeys["b"])
+	if err1 != nil || err2 != nil {
+		c.t.Fatal(err1, err2)
+	}
+	l := c.regions[region]
+	var last tlog.TreeProof
+	var taken []tlog.TreeProof
+	if lock, err := l.View().Lock("b"); err == nil {
+		last, _ = of.ConsistencyProof(lock.Last.Size, size) // empty before the first vote
+		for _, signed := range lock.Taken {
+			from, _ := fsm.UnverifiedCheckpoint(signed)
+			proof, _ := of.ConsistencyProof(from.Size, size)
+			taken = append(taken, proof)
+		}
+	}
+	return l.Apply(fsm.EncodeVote("b", doc.Version, note, last, taken...)).Attested.Refusal
+}
+
+func (c *cluster) mustVote(region string, of ledger.View, size int64) {
+	c.t.Helper()
+	if refusal := c.vote(region, of, size); refusal != "" {
+		c.t.Fatalf("region %s votes for %d entries of region b: refused (%s)", region, size, refusal)
+	}
+}
+
+// TestForkBeforeAChange: region b signs two ledgers. With the liars c and d, the votes of g, h, i and j certify the one. Five regions report five
+// checkpoints of the other, more than a region can take over. The other ledger must get no vote, however many changes follow.
+func TestForkBeforeAChange(t *testing.T) {
+	c := newCluster(t, 10)
+	certified, other := testfed.Fork(40, 40, ""), testfed.Fork(40, 5, "'")
+	for _, name := range []string{"g", "h", "i", "j"} {
+		c.mustVote(name, certified, 19)
+	}
+	for i, name := range []string{"a", "c", "d", "e", "f"} {
+		c.mustVote(name, other, 11+int64(i))
+	}
+	for _, least := range []float64{0.96, 0.97, 0.98} {
+		c.changeThreshold(least)
+		for _, name := range []string{"a", "e", "f", "g"} {
+			if c.vote(name, other, 30) == "" {
+				t.Fatalf("under version %d, region %s votes for a ledger that contradicts a certificate", c.fed.Document.Version, name)
+			}
+		}
+	}
+	c.change(func(d *federation.Document) { // b returns with a new ledger
+		b := &d.Regions[1]
+		b.Generation, b.LogKey, b.CosignKey = d.Version, testfed.Key("returns").Public(), testfed.Key("votes again").Public()
+	})
+	if pending, err := c.regions["a"].View().PendingOrigins(); err != nil || len(pending) > 0 {
+		t.Errorf("after region b was replaced, %q are pending, %v", pending, err)
+	}
+}
+
+// TestHonestOriginIsPendingOnlyWhileTheCopyLags: the regions voted for many different checkpoints of an honest origin, and
+// region a has no copy of its ledger.
+func TestHonestOriginIsPendingOnlyWhileTheCopyLags(t *testing.T) {
+	c := newCluster(t, 10)
+	b, operator := c.regions["b"], c.fed.Operator("b", testregion.Start)
+	for _, name := range []string{"a", "c", "d", "e", "f", "g", "h", "i", "j"} {
+		b.Accept(operator.Register("b", c.fed.Agent("agent-"+name, b.Now)))
+		c.mustVote(name, b.View().Ledger(), b.Machine.Size())
+	}
+	c.noCopy[[2]string{"a", "b"}] = true
+	for _, least := range []float64{0.96, 0.97} {
+		c.changeThreshold(least)
+		if refusal := c.vote("a", b.View().Ledger(), b.Machine.Size()); refusal != fsm.RefusedLocks {
+			t.Fatalf("without a copy, region a votes for region b: refusal %q, want %q", refusal, fsm.RefusedLocks)
+		}
+		c.mustVote("c", b.View().Ledger(), b.Machine.Size())
+	}
+	clear(c.noCopy)
+	c.settle()
+	c.mustVote("a", b.View().Ledger(), b.Machine.Size())
+}
+
+func (c *cluster) changeThreshold(least float64) {
+	c.t.Helper()
+	c.change(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = least })
+}
