@@ -149,7 +149,7 @@ func (m *Machine) ancestor(st *session.Step, newest int64) (session.State, error
 	if st.Ancestor == st.StateHash {
 		return 0, none
 	}
-	before := map[uint64]struct{}{nameOf(st.StateHash[:]): {}}
+	before := map[uint64]struct{}{fingerprint(st.StateHash[:]): {}}
 	es := m.entries()
 	for index, looked := newest, 0; looked < rollbackStepsMax; looked++ {
 		r, err := readRow(es, index)
@@ -158,7 +158,7 @@ func (m *Machine) ancestor(st *session.Step, newest int64) (session.State, error
 		}
 		if _, is := before[r.head]; is {
 			var e *Entry
-			if wanted := r.head == nameOf(st.Ancestor[:]); r.merge || wanted {
+			if wanted := r.head == fingerprint(st.Ancestor[:]); r.merge || wanted {
 				if e, err = es.entry(index); err != nil {
 					return 0, err
 				}
@@ -188,7 +188,7 @@ func addParents(before map[uint64]struct{}, merge *Entry) error {
 		return err
 	}
 	for _, p := range n.Parents {
-		before[nameOf(p[:])] = struct{}{}
+		before[fingerprint(p[:])] = struct{}{}
 	}
 	return nil
 }

@@ -61,8 +61,8 @@ type Machine struct {
 	headWritten  head // the head as txn or the store has it
 	activity     *activity
 	nonces       nonces
-	names        *names
-	recent       []row // rows of the newest entries, in order; not yet stored in names
+	proofIndex   *proofIndex
+	recent       []row // rows of the newest entries, in order; not yet in the index
 	cache        *recordCache
 	sessions     generations // by id: the index of the session's newest entry in 8 bytes, then its record
 	agents       agentCache
@@ -118,7 +118,7 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 	if cfg.Rules == nil {
 		cfg.Rules = KnownRules()
 	}
-	m := &Machine{cfg: cfg, st: st, enc: enc, cache: newRecordCache(st), names: newNames(), current: judgement{act: &action{}}}
+	m := &Machine{cfg: cfg, st: st, enc: enc, cache: newRecordCache(st), proofIndex: newProofIndex(), current: judgement{act: &action{}}}
 	m.txn = store.NewTxn(m.cache)
 	m.scratch = m.txn.Child()
 	if err := m.reload(); err != nil {
@@ -155,7 +155,7 @@ func (m *Machine) reload() (err error) {
 	if found != (m.log.Size() > 0) {
 		return fmt.Errorf("%w: the ledger has %d entries, but the state is %s", ErrStop, m.log.Size(), map[bool]string{true: "there", false: "missing"}[found])
 	}
-	if err := errors.Join(m.names.extend(m.st, m.log.Size()), m.loadRecent(), m.loadPending()); err != nil || !found {
+	if err := errors.Join(m.proofIndex.extend(m.st, m.log.Size()), m.loadRecent(), m.loadPending()); err != nil || !found {
 		return err
 	}
 	if err := m.loadDocument(); err != nil {
@@ -381,7 +381,7 @@ func (m *Machine) write(marks []store.Write) error {
 	if err := m.st.Commit(writes); err != nil {
 		return fmt.Errorf("commit to the store: %w", err)
 	}
-	m.nameEntries()
+	m.indexRecent()
 	for i := range marks {
 		m.pending[string(marks[i].Key[1:])] = true
 	}

@@ -10,7 +10,7 @@ import (
 // noncesMax is the most entries that the replay window covers, however long it is. It bounds the memory for nonces.
 const noncesMax = 1 << 20
 
-// nonces maps the name of each nonce in the replay window to the newest entry that used it. There are two generations. Once
+// nonces maps the fingerprint of each nonce in the replay window to the newest entry that used it. There are two generations. Once
 // the young one covers the whole window, the old one is dropped and a new one begins.
 type nonces struct {
 	young, old nonceGeneration
@@ -60,10 +60,10 @@ func (m *Machine) loadNonces() error {
 			m.nonces.young.newest[r.nonce] = index
 		}
 	}
-	named := m.names.size.Load()
-	err := scanRows(m.st, first, named, add)
+	indexed := m.proofIndex.size.Load()
+	err := scanRows(m.st, first, indexed, add)
 	for i := range m.recent { // the store may not have these yet
-		add(named+int64(i), &m.recent[i])
+		add(indexed+int64(i), &m.recent[i])
 	}
 	return err
 }
@@ -93,7 +93,7 @@ func (m *Machine) unseen(env *pci.Envelope, at moment) bool {
 	if at.clock-m.constitution.Thresholds.TimestampWindowMillis-m.head.TimestampWindowMillis <= m.nonces.old.fromMillis {
 		return false
 	}
-	_, known := m.nonces.find(hashedName(env.Nonce[:]))
+	_, known := m.nonces.find(hashedFingerprint(env.Nonce[:]))
 	return !known && env.CheckTime(at.clock, m.limits) == nil
 }
 
@@ -102,7 +102,7 @@ func (m *Machine) checkReplay(j *judgement) error {
 	if j.unseen {
 		return nil
 	}
-	index, found := m.nonces.find(hashedName(j.env.Nonce[:]))
+	index, found := m.nonces.find(hashedFingerprint(j.env.Nonce[:]))
 	if !found || m.log.Size()-index > noncesMax {
 		return nil
 	}

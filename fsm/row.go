@@ -14,7 +14,7 @@ import (
 // size and are stored in the order of their entries, so a scan reads thousands of them quickly.
 type row struct {
 	timeMillis int64 // log time
-	proof      bool  // the entry records a proof, whose digest, nonce and envelope id have these names:
+	proof      bool  // the entry records a proof, whose digest, nonce and envelope id have these fingerprints:
 	digest     uint64
 	nonce      uint64
 	envelopeID uint64
@@ -35,15 +35,15 @@ const (
 	rowMerge
 )
 
-// nameOf returns the first 8 bytes of a hash, as a name for lookups. Two hashes can have the same name, so a lookup
+// fingerprint returns the first 8 bytes of a hash. Two hashes can have the same fingerprint, so a lookup
 // must also compare the whole hash.
-func nameOf(hash []byte) uint64 { return binary.BigEndian.Uint64(hash) }
+func fingerprint(hash []byte) uint64 { return binary.BigEndian.Uint64(hash) }
 
-// hashedName returns the name of a value that its sender chooses. It hashes the value, so that nobody can choose many
-// values with the same name.
-func hashedName(b []byte) uint64 {
+// hashedFingerprint returns the fingerprint of a value that its sender chooses. It hashes the value, so that nobody can choose many
+// values with the same fingerprint.
+func hashedFingerprint(b []byte) uint64 {
 	h := sha256.Sum256(b)
-	return nameOf(h[:])
+	return fingerprint(h[:])
 }
 
 // rowOf returns the row of an entry without previous and number, which depend on earlier entries.
@@ -53,18 +53,18 @@ func rowOf(e *Entry) (r row, err error) {
 		return r, nil
 	}
 	digest := e.Envelope.Digest()
-	r.proof, r.digest, r.nonce = true, nameOf(digest[:]), hashedName(e.Envelope.Nonce[:])
-	r.envelopeID = hashedName(append(make([]byte, 0, 36), e.Envelope.EnvelopeID...))
+	r.proof, r.digest, r.nonce = true, fingerprint(digest[:]), hashedFingerprint(e.Envelope.Nonce[:])
+	r.envelopeID = hashedFingerprint(append(make([]byte, 0, 36), e.Envelope.EnvelopeID...))
 	if e.Outcome.Head == "" {
 		return r, nil
 	}
 	r.moved, r.merge = true, e.Envelope.Payload.Action == ActionSessionMerge
 	head, err := session.ParseHash(e.Outcome.Head)
-	r.head = nameOf(head[:])
+	r.head = fingerprint(head[:])
 	if err == nil && e.Envelope.Payload.StateHash != "" {
 		var parent session.Hash
 		parent, err = session.ParseHash(e.Envelope.Payload.StateHash)
-		r.parent = nameOf(parent[:])
+		r.parent = fingerprint(parent[:])
 	}
 	return r, err
 }
@@ -108,16 +108,16 @@ func readRow(g store.Getter, index int64) (row, error) {
 // entries reads rows and entries, including those of the current transaction.
 type entries struct {
 	store.Getter
-	size      int64
-	committed store.Reader // without the current transaction
-	names     *names
+	size       int64
+	committed  store.Reader // without the current transaction
+	proofIndex *proofIndex
 }
 
-func (m *Machine) entries() entries { return entries{m.txn, m.log.Size(), m.st, m.names} }
+func (m *Machine) entries() entries { return entries{m.txn, m.log.Size(), m.st, m.proofIndex} }
 
 func (v *View) entries() (entries, error) {
 	size, err := v.Ledger().Size()
-	return entries{v.snap, size, v.snap, v.names}, err
+	return entries{v.snap, size, v.snap, v.proofIndex}, err
 }
 
 // scanRows visits the rows from ≤ index < to.

@@ -18,16 +18,16 @@ const PageMax = 1000
 
 // View reads the state at one moment. It must be closed.
 type View struct {
-	snap     store.Snapshot
-	enc      encoding
-	region   string
-	head     head
-	meta     meta
-	lastHead *atomic.Pointer[headAt]
-	names    *names
-	doc      *documentInForce // when the view was opened; nil before genesis
-	market   *marketAt        // when the view was opened; nil if it had not been computed
-	done     func()           // called once the view is closed; may be nil
+	snap       store.Snapshot
+	enc        encoding
+	region     string
+	head       head
+	meta       meta
+	lastHead   *atomic.Pointer[headAt]
+	proofIndex *proofIndex
+	doc        *documentInForce // when the view was opened; nil before genesis
+	market     *marketAt        // when the view was opened; nil if it had not been computed
+	done       func()           // called once the view is closed; may be nil
 }
 
 // View opens a view of the current state. Any goroutine may call it.
@@ -36,7 +36,7 @@ func (m *Machine) View() (*View, error) { return m.Viewer()(m.st) }
 // Viewer returns a function that opens views of stores with the machine's current state. It works even after the
 // machine has changed or was closed. Any goroutine may call both.
 func (m *Machine) Viewer() func(st store.Store) (*View, error) {
-	v := View{enc: m.enc, region: m.cfg.Region, lastHead: &m.lastHead, names: m.names, doc: m.inForce.Load(), market: m.committed.Load()}
+	v := View{enc: m.enc, region: m.cfg.Region, lastHead: &m.lastHead, proofIndex: m.proofIndex, doc: m.inForce.Load(), market: m.committed.Load()}
 	return v.on
 }
 
@@ -152,7 +152,7 @@ func (v *View) EntryOf(digest [32]byte) (*Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	e, err := es.find(entryName{nameDigest, nameOf(digest[:])}, isProof(digest))
+	e, err := es.find(proofKey{byDigest, fingerprint(digest[:])}, hasDigest(digest))
 	if err != nil {
 		return nil, fmt.Errorf("proof %s: %w", hexOf(digest[:]), err)
 	}
@@ -165,7 +165,7 @@ func (v *View) EntryByEnvelopeID(id string) (*Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	e, err := es.find(entryName{nameEnvelopeID, hashedName([]byte(id))}, func(e *Entry) bool { return e.Envelope != nil && e.Envelope.EnvelopeID == id })
+	e, err := es.find(proofKey{byEnvelopeID, hashedFingerprint([]byte(id))}, func(e *Entry) bool { return e.Envelope != nil && e.Envelope.EnvelopeID == id })
 	if err != nil {
 		return nil, fmt.Errorf("envelope %q: %w", id, err)
 	}

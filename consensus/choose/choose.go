@@ -1,8 +1,11 @@
-// Package choose decides which step a region takes towards the next federation document.
+// Package choose changes the federation document of several regions.
 //
-// In a federation of several regions, operators approve a document and a quorum of the regions then chooses it, in numbered rounds. A region's
-// steps are entries of its ledger, so the other regions learn of them by following it. Package fsm refuses a step that could lead to two
-// documents of one version; a wrong proposal of this package does no harm.
+// Operators approve a document, and the regions then agree on it with a two-phase BFT protocol like Tendermint's, without a proposer. In each
+// round, a region prepares one document. When it sees a quorum of prepares, it commits to that document and is locked on it. A quorum of
+// commits decides. Votes are entries of the region's ledger, so the others learn of them by following it.
+//
+// [Federation.Step] is a pure function that picks the next step. A wrong pick only costs time, because package fsm enforces the
+// rules. [Driver] runs it on the leader. After each change, it also takes over the other regions' locks on checkpoints.
 package choose
 
 import (
@@ -14,58 +17,63 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Federation is what a region's leader knows when it looks for the next step.
+// Federation is what a region's leader knows about the votes on the next document.
 type Federation struct {
-	Region   string
-	Document *federation.Document // in force in the region
-	// Choices has each region's part in choosing the next document, as far as its ledger is known here, and this region's own. Regions that go by
-	// another version are left out.
+	Region   string               // the leader's own
+	Document *federation.Document // in force in that region
+	// Choices has the votes of this region, and of each other region that has the same document in force, as far as they are known here.
 	Choices map[string]*fsm.Choice
 	// Versions has the version of the document in force in each region whose ledger this node can read.
 	Versions map[string]int64
 	// Decided is the decision that another region has adopted already, or nil.
 	Decided *federation.Decision
-	// CheckKept returns an error if a region's ledger, as far as it is known here, does not begin with the entries that a document keeps of it.
+	// CheckKept returns an error if a region's ledger does not begin with the entries that a document keeps of it; see [Ledgers.CheckKept].
 	CheckKept func(region string, k federation.Kept) error
-	// Text returns the canonical form of a document that an operator has approved, or nil if it is not known here.
+	// Text returns the canonical form of a proposed document, or nil if it is not known here.
 	Text func(digest [32]byte) []byte
-	// TimedOut says that the region's newest round has taken too long.
+	// TimedOut is true if the region's newest round has taken too long.
 	TimedOut bool
 }
 
 // Step returns the step that the region can take now, or nil. A step that signs still needs the region's signature; see [Federation.Sign].
+//
+// Each vote takes two steps. The first records it, and the second adds the signature. So the region signs only what its Raft has committed.
 func (f *Federation) Step() *fsm.DocumentStep {
 	own := f.Choices[f.Region]
 	step := func(name string, round int64, digest [32]byte, list []federation.Endorsement) *fsm.DocumentStep {
 		return &fsm.DocumentStep{Step: name, Version: f.Document.Version + 1, Round: round, Digest: digest, Endorsements: list}
 	}
+	// Adopt a document that is decided.
 	if d := f.Decided; d != nil {
 		return step(fsm.StepAdopt, d.Round, d.Digest, d.Endorsements)
 	}
-	if q := f.newest(func(c *fsm.Choice) []fsm.Ballot { return []fsm.Ballot{c.Committed} }); q.round > 0 {
-		return step(fsm.StepAdopt, q.round, q.digest, q.signed)
+	if q := f.newestQuorum(func(c *fsm.Choice) []fsm.Ballot { return []fsm.Ballot{c.Committed} }); q.round > 0 {
+		return step(fsm.StepAdopt, q.round, q.digest, q.signatures)
 	}
+	// Sign a vote that is recorded.
 	if b := own.Committed; b.Round > 0 && len(b.Signature) == 0 {
 		return step(fsm.StepSignCommit, b.Round, b.Digest, nil)
 	}
 	if n := len(own.Prepared); n > 0 && len(own.Prepared[n-1].Signature) == 0 {
 		return step(fsm.StepSignPrepare, own.Prepared[n-1].Round, own.Prepared[n-1].Digest, nil)
 	}
-	seen := f.prepared()
-	if seen.round >= max(1, own.Round()) && seen.round > own.Committed.Round {
-		return step(fsm.StepCommit, seen.round, seen.digest, seen.signed)
+	// Commit to what a quorum has prepared, unless this region has voted in a later round.
+	prepared := f.newestPrepareQuorum()
+	if prepared.round >= max(1, own.Round()) && prepared.round > own.Committed.Round {
+		return step(fsm.StepCommit, prepared.round, prepared.digest, prepared.signatures)
 	}
-	round := f.round()
+	// Prepare a document in a new round.
+	round := f.currentRound()
 	if round <= own.Round() {
 		return nil
 	}
-	digest, known := f.preferred(&seen)
-	if !known {
+	digest, ok := f.documentToPrepare(&prepared)
+	if !ok {
 		return nil
 	}
 	s := step(fsm.StepPrepare, round, digest, nil)
-	if own.Committed.Round > 0 && own.Committed.Digest != digest {
-		s.Seen, s.Endorsements = seen.round, seen.signed
+	if own.Committed.Round > 0 && own.Committed.Digest != digest { // only a newer quorum releases the lock
+		s.Seen, s.Endorsements = prepared.round, prepared.signatures
 	}
 	return s
 }
@@ -85,96 +93,100 @@ func (f *Federation) Sign(s *fsm.DocumentStep, cosignKey func() (pci.Signer, err
 	return err
 }
 
-func (f *Federation) needed() int { return federation.DecisionQuorum(len(f.Document.Regions)) }
+func (f *Federation) quorumSize() int { return federation.DecisionQuorum(len(f.Document.Regions)) }
 
-// quorum is a document that a quorum of regions voted for in one round, which is 0 if there is none.
+// quorum has the signed votes of a quorum for one document in one round. round is 0 if there is no quorum.
 type quorum struct {
-	round  int64
-	digest [32]byte
-	signed []federation.Endorsement
+	round      int64
+	digest     [32]byte
+	signatures []federation.Endorsement
 }
 
-// newest returns the quorum of signed votes in the newest round.
-func (f *Federation) newest(votes func(*fsm.Choice) []fsm.Ballot) (newest quorum) {
+// newestQuorum returns the quorum with the highest round. votes selects a region's prepares or its commit.
+func (f *Federation) newestQuorum(votes func(*fsm.Choice) []fsm.Ballot) (newest quorum) {
 	type ballot struct {
 		round  int64
 		digest [32]byte
 	}
-	by := map[ballot][]federation.Endorsement{}
-	for i := range f.Document.Regions { // in the order that endorsements need
-		name := f.Document.Regions[i].Name
+	signatures := map[ballot][]federation.Endorsement{}
+	for _, name := range f.Document.RegionNames() { // endorsements must be in this order
 		c := f.Choices[name]
 		if c == nil {
 			continue
 		}
 		for _, v := range votes(c) {
-			if len(v.Signature) != 64 {
+			if len(v.Signature) != 64 { // not signed yet
 				continue
 			}
 			b := ballot{v.Round, v.Digest}
-			by[b] = append(by[b], federation.Endorsement{Region: name, Signature: [64]byte(v.Signature)})
-			if len(by[b]) == f.needed() && b.round > newest.round {
-				newest = quorum{b.round, b.digest, by[b]}
+			signatures[b] = append(signatures[b], federation.Endorsement{Region: name, Signature: [64]byte(v.Signature)})
+			if len(signatures[b]) == f.quorumSize() && b.round > newest.round {
+				newest = quorum{b.round, b.digest, signatures[b]}
 			}
 		}
 	}
-	newest.signed = newest.signed[:min(len(newest.signed), f.needed())]
 	return newest
 }
 
-// prepared returns the newest quorum that prepared a document, as far as votes or another region's proof show it.
-func (f *Federation) prepared() quorum {
-	newest := f.newest(func(c *fsm.Choice) []fsm.Ballot { return c.Prepared })
-	for i := range f.Document.Regions {
-		if c := f.Choices[f.Document.Regions[i].Name]; c != nil && c.Committed.Round > newest.round {
+// newestPrepareQuorum returns the quorum of prepares with the highest round. A liar may show its vote to one region only, so
+// the quorums that other regions recorded with their commits count too.
+func (f *Federation) newestPrepareQuorum() quorum {
+	newest := f.newestQuorum(func(c *fsm.Choice) []fsm.Ballot { return c.Prepared })
+	for _, name := range f.Document.RegionNames() {
+		if c := f.Choices[name]; c != nil && c.Committed.Round > newest.round {
 			newest = quorum{c.Committed.Round, c.Committed.Digest, c.Proof}
 		}
 	}
 	return newest
 }
 
-// round returns the round in which the region should vote. It is that of enough others that one of them must be honest, or the next one if the
-// region's own has taken too long. A region that is ahead of a quorum waits for the others.
-func (f *Federation) round() int64 {
-	var rounds []int64
+// currentRound returns the round in which the region should vote.
+func (f *Federation) currentRound() int64 {
+	var rounds []int64 // of all regions, highest first
 	for _, c := range f.Choices {
 		rounds = append(rounds, c.Round())
 	}
 	slices.Sort(rounds)
 	slices.Reverse(rounds)
-	round := max(1, f.Choices[f.Region].Round())
-	if honest := federation.FaultsTolerated(len(f.Document.Regions)); honest < len(rounds) {
-		round = max(round, rounds[honest])
+	reachedBy := func(regions int, round int64) bool { return regions <= len(rounds) && rounds[regions-1] >= round }
+
+	own := f.Choices[f.Region].Round()
+	round := max(1, own)
+	// Catch up with f+1 regions. One of them is honest, so liars alone cannot raise the round.
+	if faults := federation.FaultsTolerated(len(f.Document.Regions)); reachedBy(faults+1, round) {
+		round = rounds[faults]
 	}
-	if own := f.Choices[f.Region].Round(); f.TimedOut && len(rounds) >= f.needed() && rounds[f.needed()-1] >= own {
+	// After a timeout, go to the next round. A region that is ahead of a quorum waits, or the others might never catch up.
+	if f.TimedOut && reachedBy(f.quorumSize(), own) {
 		round = max(round, own+1)
 	}
 	return round
 }
 
-// preferred returns the document to vote for: the one that a quorum prepared last. If there is none, it is the approved document with the smallest digest.
-func (f *Federation) preferred(seen *quorum) (digest [32]byte, known bool) {
-	if seen.round > 0 { // at least as new as what this region is bound to
-		return seen.digest, true
+// documentToPrepare returns the document that a quorum prepared last, because regions may be locked on it. If there is none, it returns
+// the approved document with the smallest digest, so that all regions pick the same one.
+func (f *Federation) documentToPrepare(prepared *quorum) (digest [32]byte, ok bool) {
+	if prepared.round > 0 {
+		return prepared.digest, true
 	}
-	for _, p := range f.Proposals() {
-		if p.Document != nil && p.Refused == "" && len(p.Waits) == 0 && (!known || bytes.Compare(p.Digest[:], digest[:]) < 0) {
-			digest, known = p.Digest, true
+	for _, p := range f.Proposals() { // sorted by digest
+		if p.Document != nil && p.Refused == "" && len(p.Waits) == 0 {
+			return p.Digest, true
 		}
 	}
-	return digest, known
+	return digest, false
 }
 
 // Proposal is a document that operators have approved.
 type Proposal struct {
 	Digest   [32]byte
-	Document *federation.Document // nil if too few regions approve it, its text is not known here, or it cannot follow
+	Document *federation.Document // nil if too few regions approve it, if its text is not known here, or if it is not a valid next version
 	Approved []string             // regions, sorted
 	Needed   int                  // regions that must approve it
-	// Waits says whose approval is missing: regions that the document changes, or any others. It is empty when the regions can choose the
-	// document.
+	// Waits lists the regions whose approval is missing. Once a quorum approves a valid document, these are only the regions that it
+	// changes. The regions can vote when the list is empty.
 	Waits []string
-	// Refused says why this region does not vote for the document although it could follow; "" if it may.
+	// Refused says why this region does not vote for a valid document, or is "".
 	Refused string
 }
 
@@ -190,19 +202,19 @@ func (f *Federation) Proposals() []Proposal {
 		for _, digest := range c.Approved(&f.Document.Regions[i]) {
 			at, found := slices.BinarySearchFunc(list, digest, func(p Proposal, d [32]byte) int { return bytes.Compare(p.Digest[:], d[:]) })
 			if !found {
-				list = slices.Insert(list, at, Proposal{Digest: digest, Needed: f.needed()})
+				list = slices.Insert(list, at, Proposal{Digest: digest, Needed: f.quorumSize()})
 			}
 			list[at].Approved = append(list[at].Approved, name)
 		}
 	}
 	for i := range list {
-		f.complete(&list[i])
+		f.evaluate(&list[i])
 	}
 	return list
 }
 
-// complete finds out what a proposal waits for.
-func (f *Federation) complete(p *Proposal) {
+// evaluate sets Document, Waits and Refused of a proposal.
+func (f *Federation) evaluate(p *Proposal) {
 	var text []byte
 	if len(p.Approved) >= p.Needed { // otherwise, one region could make this one read any number of long documents
 		text = f.Text(p.Digest)
@@ -227,7 +239,7 @@ func (f *Federation) complete(p *Proposal) {
 	}
 }
 
-// checkKept returns an error if a region that begins a generation with the document keeps entries that are not those of its ledger.
+// checkKept returns an error if a region would use a new generation to rewrite its ledger.
 func (f *Federation) checkKept(next *federation.Document) error {
 	for i := range next.Regions {
 		r := &next.Regions[i]

@@ -7,12 +7,12 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// TestNames looks up every name of a ledger whose groups fill more than one block. Some entries share their names, and some have none.
-func TestNames(t *testing.T) {
-	const size, shared, absent = 3 * 64 * namedEvery, 997, 100_000
+// TestProofIndex looks up every key of a ledger whose groups fill more than one block. Some entries share their keys, and some have none.
+func TestProofIndex(t *testing.T) {
+	const size, shared, absent = 3 * 64 * groupEntries, 997, 100_000
 	st := store.NewMemory()
-	want := map[entryName][]int64{}
-	grown := newNames()
+	want := map[proofKey][]int64{}
+	grown := newProofIndex()
 	for from := int64(0); from < size; {
 		var writes []store.Write
 		for to := from + 1 + from%700; from < min(to, size); from++ {
@@ -22,7 +22,7 @@ func TestNames(t *testing.T) {
 			}
 			writes = append(writes, store.Write{Key: numbered(keyRow, from), Value: r.appendTo(nil)})
 			if r.proof {
-				for _, n := range []entryName{{nameDigest, r.digest}, {nameEnvelopeID, r.envelopeID}} {
+				for _, n := range []proofKey{{byDigest, r.digest}, {byEnvelopeID, r.envelopeID}} {
 					want[n] = append(want[n], from)
 				}
 			}
@@ -34,33 +34,33 @@ func TestNames(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	started := newNames()
+	started := newProofIndex()
 	if err := started.extend(st, size); err != nil {
 		t.Fatal(err)
 	}
-	for _, n := range []*names{grown, started} {
+	for _, n := range []*proofIndex{grown, started} {
 		wrong := 0
-		for name, indexes := range want {
-			for _, size := range []int64{size, size / 2} { // a view may be older than the names
-				found := slices.Collect(n.find(name, size))
+		for key, indexes := range want {
+			for _, size := range []int64{size, size / 2} { // a view may be older than the index
+				found := slices.Collect(n.candidates(key, size))
 				if !slices.IsSortedFunc(found, func(a, b int64) int { return int(b - a) }) || len(found) > 0 && found[0] >= size {
-					t.Fatalf("%v is found in %d, of %d entries", name, found, size)
+					t.Fatalf("%v is found in %d, of %d entries", key, found, size)
 				}
 				for _, index := range indexes {
 					if index < size && !slices.Contains(found, index) {
-						t.Fatalf("%v of entry %d is found in %d, of %d entries", name, index, found, size)
+						t.Fatalf("%v of entry %d is found in %d, of %d entries", key, index, found, size)
 					}
 				}
 			}
 		}
 		for i := range uint64(absent) {
-			for range n.find(entryName{nameDigest, size + i}, size) {
+			for range n.candidates(proofKey{byDigest, size + i}, size) {
 				wrong++
 			}
 		}
-		// 192 groups, each wrong about one name in 1,700, and then about one entry.
+		// 192 groups, each wrong about one key in 1,700, and then about one entry.
 		if wrong < absent/100 || wrong > absent/4 {
-			t.Errorf("%d names that no entry has are found in %d entries", absent, wrong)
+			t.Errorf("%d keys that no entry has are found in %d entries", absent, wrong)
 		}
 	}
 }

@@ -1,0 +1,242 @@
+package fsm
+
+import (
+	"bytes"
+	"hash/maphash" //nolint:depguard // it decides only how fast a search is
+	"iter"
+	"math/bits"
+	"slices"
+	"sync/atomic"
+
+	"github.com/bizra/bizra/fsm/store"
+)
+
+// proofIndex finds the entry of a proof by the proof's digest or envelope id. An index on disk would cost a random write for
+// each proof, so this one is in memory only, and is rebuilt from the rows at start. It takes 6 bytes for each entry.
+//
+// The ledger is divided into groups of [groupEntries] entries. A lookup narrows the search in four steps:
+//
+//  1. Each group has a Bloom filter, which rules out almost all groups.
+//  2. Each entry has a one-byte tag, which rules out almost all entries of a remaining group.
+//  3. The entry's [row] on disk has an 8-byte fingerprint.
+//  4. The entry itself has the whole digest or id.
+//
+// Only full groups are indexed. A lookup scans the rows after the last one. One goroutine adds entries while others search.
+type proofIndex struct {
+	seed   maphash.Seed // secret, or senders could choose digests that match many filters
+	blocks atomic.Pointer[[]*filterBlock]
+	size   atomic.Int64 // indexed entries, a multiple of groupEntries
+}
+
+// filterBlock has the Bloom filters of many groups, bit-sliced: slice i has bit i of every filter. The AND of a key's slices
+// tests all these groups at once, so a lookup reads 8 cache lines for 512 groups.
+type filterBlock struct {
+	sliceWords int64           // length of a slice; each word covers 64 groups
+	slices     []atomic.Uint64 // filterBits slices, one after the other
+	tags       []byte          // for each group: the tags of its digests, then those of its envelope ids
+}
+
+const (
+	groupEntries = 1 << 8
+	// A filter has 16 bits for each key, and a key sets 8 bits. That gives one false positive in 1,700, or about 20 groups in a
+	// lookup among ten million entries.
+	filterBits   = 16 * int64(keyKinds) * groupEntries
+	filterHashes = 8
+	// sliceWords makes a slice as long as a cache line. The first block has slices of one word, so that a small ledger takes little memory.
+	sliceWords = 8
+)
+
+type keyKind int64
+
+const (
+	byDigest keyKind = iota
+	byEnvelopeID
+	keyKinds
+)
+
+// proofKey is what a lookup searches for. Two proofs can have the same key.
+type proofKey struct {
+	kind        keyKind
+	fingerprint uint64
+}
+
+func (k proofKey) matches(r *row) bool {
+	return r.proof && (k.kind == byDigest && k.fingerprint == r.digest || k.kind == byEnvelopeID && k.fingerprint == r.envelopeID)
+}
+
+func newProofIndex() *proofIndex {
+	x := &proofIndex{seed: maphash.MakeSeed()}
+	x.blocks.Store(new([]*filterBlock))
+	return x
+}
+
+// inFullGroups returns how many of a ledger's entries are in full groups.
+func inFullGroups(size int64) int64 { return size - size%groupEntries }
+
+// locateGroup returns the block that has a group, the length of that block's slices, and the group's number within the block.
+func locateGroup(group int64) (block int, words, inBlock int64) {
+	if group < 64 {
+		return 0, 1, group
+	}
+	group -= 64
+	return int(1 + group/(64*sliceWords)), sliceWords, group % (64 * sliceWords)
+}
+
+// hash returns the filter bits of a key, by double hashing, and its tag.
+func (x *proofIndex) hash(key proofKey) (positions [filterHashes]int64, tag byte) {
+	h := maphash.Comparable(x.seed, key)
+	at, step := uint32(h), uint32(h>>32)|1 //nolint:gosec // its halves
+	for i := range positions {
+		positions[i] = int64(at) * filterBits >> 32
+		at += step
+	}
+	return positions, byte(h) //nolint:gosec // its last byte
+}
+
+// extend reads rows from r and indexes them, up to the last full group of a ledger with size entries.
+func (x *proofIndex) extend(r store.Reader, size int64) error {
+	return scanRows(r, x.size.Load(), inFullGroups(size), x.addRow)
+}
+
+// addRow adds the next entry. Lookups see it when its group is full.
+func (x *proofIndex) addRow(index int64, r *row) {
+	blocks := *x.blocks.Load()
+	if block, words, _ := locateGroup(index / groupEntries); block == len(blocks) {
+		blocks = append(blocks[:block:block], &filterBlock{words, make([]atomic.Uint64, filterBits*words), make([]byte, 64*words*int64(keyKinds)*groupEntries)})
+		x.blocks.Store(new(blocks))
+	}
+	if r.proof {
+		x.addKey(index, proofKey{byDigest, r.digest})
+		x.addKey(index, proofKey{byEnvelopeID, r.envelopeID})
+	}
+	if (index+1)%groupEntries == 0 {
+		x.size.Store(index + 1)
+	}
+}
+
+func (x *proofIndex) addKey(index int64, key proofKey) {
+	block, _, group := locateGroup(index / groupEntries)
+	b := (*x.blocks.Load())[block]
+	positions, tag := x.hash(key)
+	for _, position := range positions {
+		word := &b.slices[position*b.sliceWords+group/64]
+		if was := word.Load(); was&(1<<(group%64)) == 0 {
+			word.Store(was | 1<<(group%64)) // nobody else writes
+		}
+	}
+	b.tagsOf(group, key.kind)[index%groupEntries] = tag
+}
+
+func (b *filterBlock) tagsOf(group int64, kind keyKind) []byte {
+	return b.tags[(group*int64(keyKinds)+int64(kind))*groupEntries:][:groupEntries]
+}
+
+// candidates yields the entries below size that may have a key, newest first. size is a multiple of groupEntries, and at most x.size.
+func (x *proofIndex) candidates(key proofKey, size int64) iter.Seq[int64] {
+	return func(yield func(int64) bool) {
+		positions, tag := x.hash(key)
+		blocks := *x.blocks.Load()
+		for groups := size / groupEntries; groups > 0; {
+			block, _, lastGroup := locateGroup(groups - 1)
+			groups -= lastGroup + 1 // now the number of groups before this block
+			for _, offset := range blocks[block].candidates(&positions, lastGroup, key.kind, tag) {
+				if !yield(groups*groupEntries + offset) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// candidates searches the block's groups up to lastGroup. It returns the entries whose filter and tag match, newest first, as offsets
+// from the block's first entry.
+func (b *filterBlock) candidates(positions *[filterHashes]int64, lastGroup int64, kind keyKind, tag byte) (offsets []int64) {
+	for word := lastGroup / 64; word >= 0; word-- {
+		matches := ^uint64(0) // a bit for each of 64 groups
+		for _, position := range positions {
+			matches &= b.slices[position*b.sliceWords+word].Load()
+		}
+		for ; matches != 0; matches &^= 1 << (bits.Len64(matches) - 1) { // highest bit first
+			group := 64*word + int64(bits.Len64(matches)) - 1
+			if group > lastGroup {
+				continue
+			}
+			tags := b.tagsOf(group, kind)
+			for i := bytes.LastIndexByte(tags, tag); i >= 0; i = bytes.LastIndexByte(tags[:i], tag) {
+				offsets = append(offsets, group*groupEntries+int64(i))
+			}
+		}
+	}
+	return offsets
+}
+
+// find returns the newest entry that has a key and that confirm accepts, or [ErrNotFound].
+func (es entries) find(key proofKey, confirm func(*Entry) bool) (*Entry, error) {
+	indexed := min(es.proofIndex.size.Load(), inFullGroups(es.size))
+	var newest []int64
+	if err := scanRows(es.committed, indexed, es.size, func(index int64, r *row) {
+		if key.matches(r) {
+			newest = append(newest, index)
+		}
+	}); err != nil {
+		return nil, err
+	}
+	for _, index := range slices.Backward(newest) {
+		if e, err := es.entry(index); err != nil || confirm(e) {
+			return e, err
+		}
+	}
+	return es.findIndexed(indexed, key, confirm)
+}
+
+// findIndexed is find for the first size entries, which must be indexed.
+func (es entries) findIndexed(size int64, key proofKey, confirm func(*Entry) bool) (*Entry, error) {
+	for index := range es.proofIndex.candidates(key, size) {
+		r, err := readRow(es, index)
+		if err != nil {
+			return nil, err
+		}
+		if !key.matches(&r) {
+			continue
+		}
+		if e, err := es.entry(index); err != nil || confirm(e) {
+			return e, err
+		}
+	}
+	return nil, ErrNotFound
+}
+
+// entryOf returns the entry that records the proof with a digest, or [ErrNotFound]. Unlike [entries.find], it has the newest
+// rows in memory, so a client that repeats proofs cannot make the region scan the disk.
+func (m *Machine) entryOf(digest [32]byte) (*Entry, error) {
+	es, indexed, key := m.entries(), m.proofIndex.size.Load(), proofKey{byDigest, fingerprint(digest[:])}
+	for i, recent := range slices.Backward(m.recent) {
+		if recent.digest != key.fingerprint {
+			continue
+		}
+		if e, err := es.entry(indexed + int64(i)); err != nil || hasDigest(digest)(e) {
+			return e, err
+		}
+	}
+	return es.findIndexed(indexed, key, hasDigest(digest))
+}
+
+// indexRecent moves the full groups of committed entries from m.recent to the index.
+func (m *Machine) indexRecent() {
+	from := m.proofIndex.size.Load()
+	full := m.recent[:inFullGroups(m.log.Size())-from]
+	for i := range full {
+		m.proofIndex.addRow(from+int64(i), &full[i])
+	}
+	m.recent = slices.Delete(m.recent, 0, len(full))
+}
+
+// loadRecent reads the rows of the entries that are not indexed.
+func (m *Machine) loadRecent() error {
+	m.recent = m.recent[:0]
+	return scanRows(m.st, m.proofIndex.size.Load(), m.log.Size(), func(_ int64, r *row) { m.recent = append(m.recent, *r) })
+}
+
+func hasDigest(digest [32]byte) func(*Entry) bool {
+	return func(e *Entry) bool { return e.Envelope != nil && e.Envelope.Digest() == digest }
+}
