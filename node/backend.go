@@ -28,7 +28,7 @@ func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, e
 	if err != nil {
 		return nil, apiError(err)
 	}
-	b.n.traces.await(ctx, outcomes)
+	b.n.trackTrace(ctx, outcomes)
 	shown := make([]api.ProofResult, len(outcomes))
 	for i := range outcomes {
 		shown[i] = b.outcome(&outcomes[i])

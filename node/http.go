@@ -45,7 +45,7 @@ func (n *Node) startHTTP() (err error) {
 	cfg := n.cfg.API
 	cfg.Registry = n.registry
 	cfg.ConnectionsMax = cmp.Or(cfg.ConnectionsMax, filelimit.Share(httpConnectionsMax, 4))
-	cfg.Traces = n.traces.recorder()
+	cfg.Traces = n.traces
 	cfg.Log, cfg.Origin = n.log, checkpoint.Origin(n.home.Document.Name, n.home.Identity.Region)
 	if cfg.Activity, err = n.startActivity(); err != nil {
 		return err

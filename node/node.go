@@ -33,6 +33,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -56,8 +57,9 @@ type Node struct {
 	api          *api.Server
 	vitals       probe[vital]
 	reachability probe[client.VoterReach]
-	reachLimit   *rate.Limiter // of connections that other nodes make this one try
-	traces       *traces       // nil if there is no receiver of traces
+	reachLimit   *rate.Limiter   // of connections that other nodes make this one try
+	traces       *trace.Recorder // nil if there is no receiver of traces
+	tracker      *trace.Tracker  // nil if traces is nil
 	listen       net.Listener
 
 	witnesses *witness.Client // set before the HTTP API starts
@@ -118,7 +120,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	}
 	n.metrics = newMetrics(n)
 	if cfg.Traces.URL != "" {
-		n.traces = newTraces()
+		n.traces = new(trace.Recorder)
 	}
 	n.state = &state{node: n}
 	n.chooser = &choose.Driver{Ledgers: choose.Ledgers{Region: home.Identity.Region, Document: n.Document, Read: n.readLedger}, CosignKey: n.cosignKey, Log: n.log}

@@ -34,7 +34,7 @@ func (n *Node) startServices() (err error) {
 	n.closers.add(follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
 		Copy: n.copySource, Metrics: n.registry, Logger: n.log}).Close)
 	n.queue = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.voterPeers, Recorded: n.firstReceipt,
-		Committed: n.metrics.committed, Overloaded: n.metrics.rejected, Traces: n.traces.recorder()})
+		Committed: n.metrics.committed, Overloaded: n.metrics.rejected, Traces: n.traces})
 	n.closers.add(n.queue.Close)
 	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.voterPeers,
 		NearestVoter: n.nearestVoter, CanCatchUp: n.canCatchUp, Expect: n.expect, OnDiffers: n.onLedgerDiffers}

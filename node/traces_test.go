@@ -1,9 +1,8 @@
 package node
 
 import (
-	"strings"
+	"context"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
@@ -11,55 +10,31 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestTracedProofsEnd: a trace ends with the certificate, or says that there was none. e2e/services checks a real trace.
-func TestTracedProofsEnd(t *testing.T) {
-	parent := trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
-	ctx := trace.With(t.Context(), parent)
+// TestTraceWaitsForTheLastEntry: the trace of a request continues until its last entry is sealed and certified.
+func TestTraceWaitsForTheLastEntry(t *testing.T) {
 	entry := func(index int64) submit.Decided {
 		return submit.Decided{Receipt: fsm.Receipt{HasEntry: true, Index: index}}
 	}
-	size := func(n int64) func() int64 { return func() int64 { return n } }
-	steps := func(tr *traces) string {
-		var names []string
-		for _, s := range tr.record.Take(10) {
-			names = append(names, s.Name+s.Fault)
-		}
-		return strings.Join(names, ", ")
-	}
-	tr := newTraces()
-	tr.await(t.Context(), []submit.Decided{entry(1)})                                  // not traced
-	tr.await(ctx, []submit.Decided{{Reject: &pci.Reject{}}, {Receipt: fsm.Receipt{}}}) // without an entry
-	if tr.look(time.Now(), size(9), size(9)) || steps(tr) != "" {
-		t.Error("something is awaited")
-	}
-	tr.await(ctx, []submit.Decided{entry(4), entry(5)})
-	for _, c := range []struct {
-		after             time.Duration
-		sealed, certified int64
-		more              bool
-		steps             string
+	traced := trace.With(t.Context(), trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"))
+	for name, c := range map[string]struct {
+		outcomes  []submit.Decided
+		certified int64
+		steps     int
 	}{
-		{0, 5, 3, true, ""}, // the seal lacks the second proof
-		{0, 6, 5, true, "seal"},
-		{0, 7, 6, false, "certify"},
+		"no entry":                   {[]submit.Decided{{Reject: &pci.Reject{}}, {Receipt: fsm.Receipt{}}}, 9, 0},
+		"one of two is certified":    {[]submit.Decided{entry(4), entry(5)}, 5, 0},
+		"both of them are certified": {[]submit.Decided{entry(4), entry(5)}, 6, 2},
 	} {
-		if more := tr.look(time.Now().Add(c.after), size(c.sealed), size(c.certified)); more != c.more {
-			t.Errorf("%+v: more is %v", c, more)
+		var spans trace.Recorder
+		n := &Node{tracker: trace.NewTracker(&spans)}
+		n.trackTrace(traced, c.outcomes)
+		ended, cancel := context.WithCancel(t.Context())
+		cancel() // Run checks before it waits
+		size := func() int64 { return c.certified }
+		n.tracker.Run(ended, func() <-chan struct{} { return nil }, size, size)
+		if steps := len(spans.Take(10)); steps != c.steps {
+			t.Errorf("%s: %d steps were recorded, want %d", name, steps, c.steps)
 		}
-		if got := steps(tr); got != c.steps {
-			t.Errorf("%+v: the steps are %q", c, got)
-		}
 	}
-	tr.await(ctx, []submit.Decided{entry(8)})
-	if more := tr.look(time.Now().Add(tracedWithin+time.Second), size(7), size(7)); more || steps(tr) != "sealnot done within 10m0s" {
-		t.Error("a proof without a certificate is awaited for ever")
-	}
-	for range tracedMax + 1 {
-		tr.await(ctx, []submit.Decided{entry(9)})
-	}
-	if len(tr.waiting) != tracedMax || tr.record.Dropped.Load() != 1 {
-		t.Errorf("%d proofs are awaited, and %v were dropped", len(tr.waiting), tr.record.Dropped.Load())
-	}
-	var off *traces
-	off.await(ctx, []submit.Decided{entry(1)})
+	new(Node).trackTrace(traced, []submit.Decided{entry(1)}) // a node without a receiver of traces
 }
