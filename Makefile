@@ -16,7 +16,7 @@ TEST_TIMEOUT ?= 15m
 # How many packages `make test` tests at once: more than there are processors, since tests with real processes mostly wait.
 TEST_PARALLEL ?= $(shell echo $$((2 * $$(nproc 2>/dev/null || echo 2))))
 # What runs more than one goroutine on purpose.
-RACE_PACKAGES ?= ./p2p/... ./consensus/region ./consensus/link ./consensus/submit ./consensus/follow ./consensus/read ./consensus/attest/drive \
+RACE_PACKAGES ?= ./p2p/... ./consensus/region ./consensus/link ./consensus/submit ./consensus/follow ./consensus/member ./consensus/read ./consensus/attest/drive \
 	./gossip/... ./node ./api ./client ./hook/relay ./fsm/store/... ./internal/faults
 # Which part of them, and of how many; all if it is empty.
 RACEPART ?=

@@ -147,11 +147,9 @@ func (n *Node) certificateReceived(l attest.NewCertificate) {
 	if !n.certificates.Add(l) || l.Origin != n.home.Identity.Region {
 		return
 	}
-	if m := n.member.Load(); m != nil {
-		m.follower.Expect(l.Size)
-		if err := m.recordCertificate(); err != nil {
-			n.failUnlessClosing(err)
-		}
+	n.member.Expect(l.Size)
+	if err := n.member.RecordCertificate(); err != nil {
+		n.failUnlessClosing(err)
 	}
 	n.feed.Notify() // wakes requests that wait for finality
 }

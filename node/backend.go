@@ -143,8 +143,8 @@ func (n *Node) NotReady() string {
 	}
 	r := n.region.Load()
 	if r == nil {
-		m := n.member.Load()
-		if m == nil || !m.follower.Status().Following {
+		s, open := n.member.Status()
+		if !open || !s.Following {
 			if err := n.checkInvitation(); err != nil {
 				return "the region refuses this member: " + err.Error() +
 					". Ask an operator for a new invitation (`bizra federation invite --node-key`), save it as " + FileInvitation + " in the node's home and start the node again"
@@ -154,7 +154,7 @@ func (n *Node) NotReady() string {
 		if n.ledgerSize() == 0 {
 			return noLedgerYet
 		}
-		if s := m.follower.Status(); !s.CaughtUp {
+		if !s.CaughtUp {
 			return fmt.Sprintf("this member is still applying earlier entries of its region: it has %d of %d", s.Size, s.Size+s.LagEntries)
 		}
 		return ""

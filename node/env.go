@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/member"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
@@ -54,15 +55,12 @@ type Memo struct {
 	OpenMemberState func(dir string, cfg fsm.Config) (MemberState, error)        // [OpenMemberState]
 }
 
-// MemberState is the state of a member. Only one goroutine at a time may change it; any may read it.
+// MemberState is the state of a member, with what the rest of the node reads from it.
 type MemberState interface {
-	follow.Replica
-	// Certify records a verified certificate of the region if the state has its seal.
-	Certify(signed []byte) error
+	member.State
 	// InForce is [fsm.Machine.InForce], ProveCertified [fsm.Machine.ProveCertified].
 	InForce() *federation.Document
 	ProveCertified(sessionID string) (*fsm.SessionProof, error)
-	Close() error
 }
 
 // OSEnv returns the environment of a real node: the operating system's disk, network and clock.

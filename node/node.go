@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/consensus/choose"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
+	"github.com/bizra/bizra/consensus/member"
 	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
@@ -78,7 +79,7 @@ type Node struct {
 	alarms       alarms
 
 	region        atomic.Pointer[region.Region] // nil on a member
-	member        atomic.Pointer[member]        // nil on a voter
+	member        member.Member                 // has no state on a voter
 	lastRaftPeers atomic.Pointer[p2p.RaftPeers] // as of the last refreshPeers
 	copies        atomic.Pointer[follow.Copies] // nil on a member and without other regions
 

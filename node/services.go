@@ -37,7 +37,7 @@ func (n *Node) startServices() (err error) {
 		Committed: n.metrics.committed, Overloaded: n.metrics.rejected, Traces: n.traces})
 	n.closers.add(n.queue.Close)
 	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.voterPeers,
-		NearestVoter: n.nearestVoter, CanCatchUp: n.canCatchUp, Expect: n.expect, OnDiffers: n.onLedgerDiffers}
+		NearestVoter: n.nearestVoter, CanCatchUp: n.canCatchUp, Expect: n.member.Expect, OnDiffers: n.member.Rebuild}
 	n.closers.add(n.certificates.Serve(n.host, n.access, n.Document).Close)
 	if err := n.serveKeys(); err != nil {
 		return err
@@ -144,8 +144,8 @@ func (n *Node) age() time.Duration {
 		}
 		return time.Since(r.Status().LastContact)
 	}
-	if m := n.member.Load(); m != nil {
-		return m.follower.Status().Age
+	if s, open := n.member.Status(); open {
+		return s.Age
 	}
 	// The node is starting. With a lower age, starting members could follow each other in a circle that contains no
 	// voter.

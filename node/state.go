@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/consensus/member"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
@@ -57,8 +58,16 @@ func (s *state) open(dir string) (*sharedMachine, error) {
 	return s.setCurrent(&sharedMachine{StateMachine: stored, machine: stored}, m.Size()), nil
 }
 
-// openMember opens a member's state.
-func (s *state) openMember(dir string) (MemberState, error) {
+// openMember opens a member's state and makes it the current one.
+func (s *state) openMember(dir string) (member.State, error) {
+	m, err := s.openMemberState(dir)
+	if err != nil {
+		return nil, err
+	}
+	return sharedMember{m, s.setCurrent(&sharedMachine{machine: m}, m.Size())}, nil
+}
+
+func (s *state) openMemberState(dir string) (MemberState, error) {
 	if open := s.node.cfg.Memo.OpenMemberState; open != nil {
 		return open(dir, s.machineConfig())
 	}
@@ -174,4 +183,24 @@ func (s *state) verify(ctx context.Context, dir string, progress fsm.Progress) (
 	cfg.Observer = nil
 	applied, err = fsm.CheckApplied(ctx, st, cfg, progress)
 	return applied, errors.Join(err, st.Close())
+}
+
+// sharedMember is a member's state whose views are counted. It reports new documents and patterns to the node.
+type sharedMember struct {
+	MemberState
+	shared *sharedMachine
+}
+
+func (m sharedMember) View() (*fsm.View, error) { return m.shared.View() }
+func (m sharedMember) Close() error             { return m.shared.Close() }
+
+func (m sharedMember) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error {
+	if err := m.MemberState.ApplyParsed(parsed, entries); err != nil {
+		return err
+	}
+	m.shared.reportDocument()
+	for _, e := range parsed {
+		m.shared.owner.node.queuePattern(e)
+	}
+	return nil
 }

@@ -1,0 +1,194 @@
+// Package member keeps the ledger of a node that does not vote, and replaces it if it differs from the region's.
+//
+// A member normally follows a voter. If no voter has room for it, it follows another member. That one may lie: it can
+// invent entries that a real agent signed but the region never committed. The ledger is therefore compared with the
+// region's: at each certificate by this package, and at each linearizable read by package read. If they differ, the
+// member stops answering, discards its ledger and follows again. It keeps a ledger with certified entries that the
+// region has lost, because that may be the last copy.
+package member
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/read"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/periodic"
+)
+
+const (
+	// The first rebuild starts at once. Each further one waits twice as long.
+	rebuildDelayMin = time.Minute
+	rebuildDelayMax = time.Hour
+	regionRetry     = time.Second // between attempts to reach the region
+)
+
+// State is a member's state machine. Only one goroutine at a time may change it; any may read it.
+type State interface {
+	follow.Replica
+	// Certify records a verified certificate of the region if the state has its seal.
+	Certify(signed []byte) error
+	Close() error
+}
+
+// Config configures a [Member]. All fields are required.
+type Config struct {
+	Open   func() (State, error) // opens the state, or creates an empty one
+	Remove func() error          // deletes the state after it was closed
+	// Follow configures the follower. The member sets Replica and Suspects, and uses OnAdvance and Logger too.
+	Follow follow.Config
+	// NewestCertificate returns the newest verified certificate of the region. Its size is 0 if there is none.
+	NewestCertificate func() attest.NewCertificate
+	// RegionPrefix is [read.Reader.RegionPrefix].
+	RegionPrefix func(ctx context.Context, size int64) (read.Prefix, error)
+}
+
+// Member follows a region's ledger. Call Open, Run and Close one after the other. The other methods are safe for
+// concurrent use at any time, and do nothing while no state is open. The zero value has no state.
+type Member struct {
+	cfg     Config
+	current atomic.Pointer[replica] // nil while no state is open
+}
+
+// Open opens the state. Pass the same context to [Member.Run].
+func (m *Member) Open(ctx context.Context, cfg Config) error {
+	m.cfg = cfg
+	return m.open(ctx, nil, false)
+}
+
+func (m *Member) open(ctx context.Context, suspects []peer.ID, lastCopy bool) error {
+	state, err := m.cfg.Open()
+	if err != nil {
+		return err
+	}
+	following, abandon := context.WithCancelCause(ctx)
+	r := &replica{State: state, newest: m.cfg.NewestCertificate, following: following, abandon: abandon, lastCopy: lastCopy}
+	cfg := m.cfg.Follow
+	cfg.Replica, cfg.Suspects = r, suspects
+	if r.follower, err = follow.New(cfg); err != nil {
+		abandon(nil)
+		return errors.Join(err, state.Close())
+	}
+	m.current.Store(r)
+	return nil
+}
+
+// Close closes the state if one is open.
+func (m *Member) Close() error {
+	r := m.current.Swap(nil)
+	if r == nil {
+		return nil
+	}
+	r.abandon(nil) // releases the context
+	return r.close()
+}
+
+// Status returns the follower's status, and whether a state is open.
+func (m *Member) Status() (_ follow.FollowerStatus, open bool) {
+	if r := m.current.Load(); r != nil {
+		return r.follower.Status(), true
+	}
+	return follow.FollowerStatus{}, false
+}
+
+// Expect tells the follower that the region has at least size entries.
+func (m *Member) Expect(size int64) {
+	if r := m.current.Load(); r != nil {
+		r.follower.Expect(size)
+	}
+}
+
+// RecordCertificate compares the newest certificate with the ledger, and records it if the state has its seal.
+func (m *Member) RecordCertificate() error {
+	if r := m.current.Load(); r != nil {
+		return r.recordCertificate()
+	}
+	return nil
+}
+
+// Rebuild makes Run discard a ledger that differs from the region's, unless it may be the last copy. It does not block.
+func (m *Member) Rebuild(cause error) {
+	if r := m.current.Load(); r != nil && !r.lastCopy {
+		r.abandon(fmt.Errorf("%w: %w", follow.ErrForked, cause))
+	}
+}
+
+// Run follows until ctx ends. If the ledger differs from the region's, it starts again with an empty one.
+func (m *Member) Run(ctx context.Context) error {
+	var notBefore time.Time
+	var pause time.Duration
+	for {
+		r := m.current.Load()
+		err := r.follower.Run(r.following)
+		if ctx.Err() != nil {
+			return nil //nolint:nilerr // this node is stopping
+		}
+		if r.following.Err() != nil {
+			err = context.Cause(r.following)
+		}
+		if !errors.Is(err, follow.ErrForked) {
+			return err
+		}
+		suspects := r.follower.Suspects()
+		if r.lastCopy {
+			_ = periodic.Sleep(ctx, time.Until(notBefore)) // the state stays open, so that others can copy what the region has lost
+		} else {
+			m.cfg.Follow.Logger.Error("this node's ledger differs from its region's: it answers no reads until it has copied the ledger again", "suspects", suspects, "error", err)
+		}
+		keep, err := m.discard(ctx, r)
+		if err != nil {
+			return err
+		}
+		if !keep {
+			_ = periodic.Sleep(ctx, time.Until(notBefore))
+		}
+		if ctx.Err() != nil {
+			return nil //nolint:nilerr // as above
+		}
+		if pause = min(2*pause, rebuildDelayMax); time.Since(notBefore) > rebuildDelayMax {
+			pause = rebuildDelayMin // the previous rebuild was long ago
+		}
+		notBefore = time.Now().Add(pause)
+		if err := m.open(ctx, suspects, keep); err != nil {
+			return err
+		}
+	}
+}
+
+// discard closes and removes the state, unless it may be the last copy of certified entries that the region has lost.
+func (m *Member) discard(ctx context.Context, r *replica) (keep bool, err error) {
+	var here read.Prefix
+	err = fsm.WithView(r, func(v *fsm.View) error {
+		size, err := v.CertifiedSize()
+		if err == nil && size > 0 {
+			here, err = read.PrefixOf(v, size)
+		}
+		return err
+	})
+	if err := errors.Join(err, m.Close()); err != nil {
+		return false, err
+	}
+	m.cfg.Follow.OnAdvance(0, true)
+	for here.Size > 0 {
+		there, err := m.cfg.RegionPrefix(ctx, here.Size)
+		if err == nil && there.Root == here.Root {
+			break
+		}
+		if err == nil {
+			m.cfg.Follow.Logger.Error("the region has lost certified entries that this node has: the node keeps its ledger, which may be the last copy. "+
+				"Do not delete this node's home, and find out whether voters were started from old copies of their disks", "certified", here.Size, "region_has", there.Total)
+			return true, nil
+		}
+		if err := periodic.Sleep(ctx, regionRetry); err != nil {
+			return true, nil //nolint:nilerr // the node is being closed
+		}
+	}
+	return false, m.cfg.Remove()
+}
