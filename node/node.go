@@ -65,8 +65,9 @@ type Node struct {
 
 	witnesses *witness.Client // set before the HTTP API starts
 
-	asker *link.Asker
-	seals atomic.Pointer[link.Seals] // nil on a member
+	asker     *link.Asker
+	voteCheck *link.VoteCheck
+	seals     atomic.Pointer[link.Seals] // nil on a member
 	// withheld compares the seals that are withheld while too many wait for certificates; nil on a member.
 	withheld atomic.Pointer[link.Seals]
 	voters   atomic.Pointer[link.Voters] // nil on a member

@@ -121,3 +121,6 @@ func (n *Node) isClient(p peer.ID) bool {
 	a, err := fsm.Query(n.state, func(v *fsm.View) (*fsm.Agent, error) { return v.AgentByKey(key) })
 	return err == nil && a.RevokedMillis == 0 && a.PublicKey == key
 }
+
+// otherVoters returns the other voters that the ledger lists. It is available before Raft starts.
+func (n *Node) otherVoters() []peer.ID { return n.others(n.desiredVoterIDs()) }

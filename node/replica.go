@@ -67,7 +67,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 		return o, nil
 	}
 	cfg.VerifyState, cfg.AskPeer, cfg.Wall = n.state.verify, n.asker.Peer, n.cfg.Env.Wall
-	cfg.OnFailure, cfg.OnApplied, cfg.KnownVoter, cfg.MayVote = n.fail, n.onApplied, n.knownVoter, n.mayVote
+	cfg.OnFailure, cfg.OnApplied, cfg.KnownVoter, cfg.MayVote = n.fail, n.onApplied, n.knownVoter, n.voteCheck.MayVote
 	cfg.PeerText = n.peerText
 	cfg.Hooks = region.Hooks{Leading: n.onLeading, Snapshot: n.metrics.snapshotTaken,
 		RPCRefused: func(raft.ServerID, error) { n.metrics.refusedRPC.Inc() },
@@ -186,7 +186,7 @@ func (n *Node) startVoterDuties(r *region.Region) {
 	if err := n.startDuties(r); err != nil {
 		n.fail(fmt.Errorf("start a voter's duties: %w", err))
 	}
-	n.workers.Go(func() { n.pollWhileLeaderless(r) })
+	n.workers.Go(func() { n.voteCheck.PollWhileLeaderless(n.ctx, r.LeaderID) })
 }
 
 func (n *Node) startDuties(r *region.Region) error {

@@ -24,6 +24,8 @@ import (
 func (n *Node) startServices() (err error) {
 	name := n.home.Identity.Region
 	n.asker = &link.Asker{Host: n.host, Region: name, OnStatus: n.onStatus}
+	n.voteCheck = &link.VoteCheck{Others: n.otherVoters, Recoveries: n.recoveries, Ask: n.asker.Status, Logger: n.log,
+		Name: func(p peer.ID) string { return n.names()[p.String()].Name }}
 	status, err := link.ServeStatus(n.host, n.access, link.StatusConfig{Version: n.cfg.Version, StateVersion: n.newestVersion(), Region: name, Raft: n.RaftStatus, Read: n.readStale, Wall: n.cfg.Env.Wall,
 		Recoveries: n.recoveries, Acknowledged: n.acknowledged, Reach: n.reach})
 	if err != nil {
@@ -154,4 +156,21 @@ func (n *Node) age() time.Duration {
 
 func (n *Node) readStale(_ context.Context, fn func(link.StateView) error) error {
 	return n.Read(func(v *fsm.View) error { return fn(v) })
+}
+
+// recoveries returns how often the region continued from one disk, according to this node's ledger.
+func (n *Node) recoveries() (times int64) {
+	times, _ = fsm.Query(n.state, (*fsm.View).Recoveries) // 0 without a ledger
+	return times
+}
+
+// onStatus is called with each status from another node of the region.
+func (n *Node) onStatus(from peer.ID, s *link.NodeStatus) {
+	n.versions.known.Store(from, s.StateVersion)
+	if n.region.Load() == nil {
+		return // a member learns of a recovery from the ledger
+	}
+	if err := n.voteCheck.CheckStatus(from, s); err != nil {
+		n.fail(err)
+	}
 }

@@ -3,6 +3,7 @@
 //   - [ServeStatus] and [Asker] exchange clock, founding phase, progress and seals.
 //   - [Seals] compares this replica's seals with the other voters'. It stops a replica that differs from the majority, and reports up to
 //     which seal a majority agrees.
+//   - [VoteCheck] stops a voter whose disk is an old copy, or whose region was recovered without it.
 //   - [Voters] changes Raft's configuration to the voters that the operators named in the ledger.
 //   - [KeySender] and [ServeKeys] transfer the region's keys to a new voter, and to nobody else.
 //
