@@ -7,6 +7,7 @@
 // [Start] starts the parts in order, and [Node.Close] stops them in reverse order. A node that cannot continue closes
 // [Node.Failed].
 //
-// The package has no rules of its own. The packages that it assembles decide what a proof may do, which peers may
-// call, and what counts as a vote.
+// The package has the configuration, the home, and the adapters between the parts: the API's backend, status and
+// metrics. The packages that it assembles decide what a proof may do, which peers may call, and what counts as a vote.
+// Package node/offline works on the home of a node that is not running.
 package node
