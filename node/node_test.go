@@ -13,7 +13,8 @@ import (
 func newHome(t *testing.T) (string, *testfed.Federation) {
 	t.Helper()
 	fed := testfed.New(1, 1)
-	return fed.Home(t, "a", 0), fed
+	dir := fed.Home(t, "a", 0)
+	return dir, fed
 }
 
 func awaitReady(t *testing.T, n *Node) {
