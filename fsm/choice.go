@@ -28,6 +28,10 @@ const (
 // preparedMax is the number of votes that are kept, so that other regions see whether a quorum prepared a document.
 const preparedMax = 16
 
+// ApprovalsPerDayMax is the number of approvals that one operator may send for one version in a day of log time. Each can add a
+// document of 1 MiB to the store of every node, for ever. The limit is for each operator, so that a stolen key cannot block its own removal.
+const ApprovalsPerDayMax = 16
+
 // DocumentStep is the outcome of an entry of kind document.
 type DocumentStep struct {
 	_       struct{} `cbor:",toarray"`
@@ -69,6 +73,8 @@ type DocumentApproval struct {
 	Operator [32]byte
 	Digest   [32]byte
 	AtMillis int64 // when the operator signed
+	// Sent counts the approvals that the operator sent on Day, see [ApprovalsPerDayMax]. Cosignatures do not count.
+	Day, Sent int64
 }
 
 // Approved returns the digests of the documents that enough operators approve, in the order of their approvals.
@@ -98,10 +104,21 @@ func (c *Choice) approve(a DocumentApproval) (newest bool) {
 		return c.Approvals[i].Digest == a.Digest
 	}
 	if i >= 0 {
+		a.Day, a.Sent = c.Approvals[i].Day, c.Approvals[i].Sent
 		c.Approvals = slices.Delete(c.Approvals, i, i+1)
 	}
 	c.Approvals = append(c.Approvals, a)
 	return true
+}
+
+// countSent counts an approval that [Choice.approve] has seen, and reports whether its sender is within the limit.
+func (c *Choice) countSent(operator [32]byte, logMillis int64) (allowed bool) {
+	a := &c.Approvals[slices.IndexFunc(c.Approvals, func(a DocumentApproval) bool { return a.Operator == operator })]
+	if day := logMillis / (minutesPerDay * minuteMillis); day != a.Day {
+		a.Day, a.Sent = day, 0
+	}
+	a.Sent++
+	return a.Sent <= ApprovalsPerDayMax
 }
 
 // Round returns the newest round in which the region took a step.
@@ -138,6 +155,9 @@ func (m *Machine) approveDocument(j *judgement) error {
 	}
 	if !newest && !slices.Contains(c.Approved(m.region), a.digest) {
 		return unrecorded{pci.Rejectf(pci.RejectRoleViolation, "an operator who signed this has approved another document since: sign again, or approve that one")}
+	}
+	if !c.countSent(j.env.Sender.PublicKey, j.at.log) {
+		return unrecorded{pci.Rejectf(pci.RejectRoleViolation, "this operator has sent %d approvals for version %d today: try again after midnight UTC, or let another operator send it", ApprovalsPerDayMax, a.version)}
 	}
 	m.scratch.Set(documentKey(a.digest), next.Canonical())
 	m.scratch.Set(numbered(keyNamed, m.log.Size()), namingRecord(a.digest, false))

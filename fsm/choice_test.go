@@ -1,6 +1,9 @@
 package fsm_test
 
 import (
+	"bytes"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
@@ -82,6 +85,42 @@ func TestStepsTowardsADocument(t *testing.T) {
 	}
 	if d, err := r.view().DecisionOf(2); err != nil || fed.Document.CheckDecision(d) != nil {
 		t.Errorf("decision: %+v, %v", d, err)
+	}
+	r.checked()
+}
+
+// TestApprovalsAreLimited: every node keeps an approved document for ever, so one key must not be able to fill their disks.
+func TestApprovalsAreLimited(t *testing.T) {
+	second := testfed.Key("second operator")
+	r := newRig(t, testfed.New(4, 1, func(d *federation.Document) {
+		d.Regions[0].Operators = append(d.Regions[0].Operators, second.Public())
+		slices.SortFunc(d.Regions[0].Operators, func(a, b federation.Key) int { return bytes.Compare(a[:], b[:]) })
+	}))
+	operator, other := r.fed.Operator("a", r.now), r.fed.Operator("a", r.now)
+	other.Key = second
+	count := 0
+	approve := func(by *testfed.Sender) (rec fsm.Receipt, stored bool) {
+		count++
+		next := r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.96 + float64(count)/1000 })
+		by.NowMillis = r.now
+		rec = r.offer(by.Sign(fsm.ActionFederationApprove, next.Adopts(), ""), next.Document.Canonical())
+		_, err := r.view().DocumentText(next.Document.Digest())
+		return rec, err == nil
+	}
+	for i := range fsm.ApprovalsPerDayMax {
+		if rec, stored := approve(operator); !rec.Accepted() || !stored {
+			t.Fatalf("approval %d: %v %s, stored: %v", i+1, rec.Code, rec.Message(), stored)
+		}
+	}
+	if rec, stored := approve(operator); rec.Code != pci.RejectRoleViolation || stored || !strings.Contains(rec.Message(), "after midnight") {
+		t.Errorf("one above the limit: %v %s, stored: %v", rec.Code, rec.Message(), stored)
+	}
+	if rec, _ := approve(other); !rec.Accepted() {
+		t.Errorf("another operator: %v %s", rec.Code, rec.Message())
+	}
+	r.now += 24 * 60 * 60 * 1000
+	if rec, _ := approve(operator); !rec.Accepted() {
+		t.Errorf("on the next day: %v %s", rec.Code, rec.Message())
 	}
 	r.checked()
 }
