@@ -29,8 +29,8 @@ func (q *Queue) enter(s *submission) {
 		close(s.done)
 		return
 	}
-	q.sound = append(q.sound, s)
-	s.queued = &q.sound
+	q.verified = append(q.verified, s)
+	s.queued = &q.verified
 	q.propose()
 }
 
@@ -42,21 +42,20 @@ func (q *Queue) propose() {
 	}
 }
 
-// fillsEntry reports whether the waiting proofs should go into a log entry now. Each entry costs every voter messages, a sync and a commit
-// of its store. So while other entries are being committed, proofs wait until a quarter of those on their way through this node are ready.
-// The caller must hold mu.
+// fillsEntry reports whether the verified proofs should go into a log entry now. The caller must hold mu.
 func (q *Queue) fillsEntry() bool {
-	if q.entries == 0 {
-		return len(q.sound) > 0
+	return len(q.verified) > 0 && q.entries < entriesMax && q.entryDue(0)
+}
+
+// entryDue reports whether the verified proofs and a number of unverified ones justify a log entry. Each entry costs every voter messages, a sync
+// and a commit of its store. So while other entries are being committed, proofs wait until half of those on their way through this node are ready.
+// The caller must hold mu.
+func (q *Queue) entryDue(unverified int) bool {
+	missing := min(q.proofs/2, entryProofsEnough) - unverified
+	for i := 0; i < len(q.verified) && missing > 0; i++ {
+		missing -= q.verified[i].left
 	}
-	enough := min(max(q.proofs/gatherShare, 1), entryProofsEnough)
-	waiting := 0
-	for _, s := range q.sound {
-		if waiting += s.left; waiting >= enough {
-			return q.entries < entriesMax
-		}
-	}
-	return false
+	return q.entries == 0 || missing <= 0
 }
 
 // fillEntries proposes log entries until too few proofs wait. Only one goroutine runs it, so proofs keep their order.
@@ -71,6 +70,7 @@ func (q *Queue) fillEntries() {
 		batch := q.nextEntry()
 		if len(batch) == 0 {
 			q.proposing = false
+			q.startWorkers()
 			q.mu.Unlock()
 			return
 		}
@@ -102,7 +102,7 @@ func encode(stampMillis int64, batch []proof) (command []byte, decoded []*pci.En
 
 // refuse fails all submissions that wait for a log entry. The caller must hold mu.
 func (q *Queue) refuse(err error) {
-	for _, s := range q.sound {
+	for _, s := range q.verified {
 		unsent := 0
 		for _, e := range s.envelopes[s.next:] {
 			if e != nil {
@@ -111,7 +111,7 @@ func (q *Queue) refuse(err error) {
 		}
 		s.settle(unsent, err)
 	}
-	q.sound = nil
+	q.verified = nil
 }
 
 // nextEntry removes the proofs of the next log entry from the queue: as many as fit, in order. A proof that adopts a document gets an entry of
@@ -121,8 +121,8 @@ func (q *Queue) nextEntry() (batch []proof) {
 		return nil
 	}
 	size := 0
-	for len(q.sound) > 0 {
-		s := q.sound[0]
+	for len(q.verified) > 0 {
+		s := q.verified[0]
 		if len(batch) > 0 && (s.document != nil || batch[0].of.document != nil) {
 			return batch
 		}
@@ -138,8 +138,8 @@ func (q *Queue) nextEntry() (batch []proof) {
 			batch = append(batch, proof{s, s.next})
 			s.sent = true
 		}
-		q.sound[0] = nil
-		q.sound = q.sound[1:]
+		q.verified[0] = nil
+		q.verified = q.verified[1:]
 	}
 	return batch
 }
@@ -165,4 +165,5 @@ func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.
 	}
 	q.entries--
 	q.propose()
+	q.startWorkers()
 }

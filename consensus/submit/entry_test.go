@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -73,7 +74,7 @@ func TestProofsShareEntries(t *testing.T) {
 	})
 }
 
-// While other entries are being committed, a proof waits until a quarter of those on their way are ready.
+// While other entries are being committed, a proof waits until half of those on their way are ready.
 func TestProofsWaitForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, committed := alone(), make(chan struct{})
@@ -83,15 +84,15 @@ func TestProofsWaitForOthers(t *testing.T) {
 		})
 		q := queueOver(r, Config{})
 		var wg sync.WaitGroup
-		for _, raw := range proofsOf("agent", 9) {
+		for _, raw := range proofsOf("agent", 20) {
 			wg.Go(func() {
 				if _, err := q.Submit(t.Context(), [][]byte{raw}); err != nil {
 					t.Error(err)
 				}
 			})
-			<-time.After(2 * gatherDelay)
+			synctest.Wait()
 		}
-		if got, want := r.sizes(), []int{1, 1, 1, 1, 1, 1, 1, 2}; !slices.Equal(got, want) {
+		if got, want := r.sizes(), []int{1, 1, 1, 2, 4, 8}; !slices.Equal(got, want) {
 			t.Errorf("entries of %v proofs, want %v", got, want)
 		}
 		close(committed)
@@ -100,6 +101,35 @@ func TestProofsWaitForOthers(t *testing.T) {
 }
 
 // If a submission needs several log entries, its proofs stay in order.
+// With distant voters, waiting for others adds less than half of a round trip on average, at any rate.
+func TestWaitingCostsLittleWithDistantVoters(t *testing.T) {
+	const roundTrip, count = 50 * time.Millisecond, 300
+	raw := proofsOf("agent", count)
+	for _, every := range []time.Duration{40 * time.Millisecond, 5 * time.Millisecond, 500 * time.Microsecond} {
+		synctest.Test(t, func(t *testing.T) {
+			r := alone()
+			r.on(func(context.Context, int) error { <-time.After(roundTrip); return nil })
+			q := queueOver(r, Config{})
+			var total atomic.Int64
+			var wg sync.WaitGroup
+			for i := range raw {
+				wg.Go(func() {
+					began := time.Now()
+					if _, err := q.Submit(t.Context(), raw[i:i+1]); err != nil {
+						t.Error(err)
+					}
+					total.Add(int64(time.Since(began)))
+				})
+				<-time.After(every)
+			}
+			wg.Wait()
+			if mean := time.Duration(total.Load() / count); mean < roundTrip || mean > roundTrip*3/2 {
+				t.Errorf("a proof every %v: it took %v on average, want 1 to 1.5 round trips of %v", every, mean, roundTrip)
+			}
+		})
+	}
+}
+
 func TestSubmissionKeepsItsOrderAcrossEntries(t *testing.T) {
 	r := alone()
 	q := queueOver(r, Config{})
@@ -190,7 +220,7 @@ func TestWhatWaitsIsTakenBack(t *testing.T) {
 		commit := make(chan struct{})
 		r.on(func(context.Context, int) error { <-commit; return nil })
 		q := queueOver(r, Config{patience: time.Nanosecond, attemptTimeout: time.Hour})
-		raw := proofsOf("agent", entriesMax+2)
+		raw := slices.Collect(slices.Chunk(proofsOf("agent", (entriesMax+2)*entryProofsEnough), entryProofsEnough))
 		ctx, leave := context.WithCancel(t.Context())
 		errs := make([]error, len(raw))
 		var wg sync.WaitGroup
@@ -199,7 +229,7 @@ func TestWhatWaitsIsTakenBack(t *testing.T) {
 			if i == 0 || i == entriesMax {
 				of = ctx
 			}
-			wg.Go(func() { _, errs[i] = q.Submit(of, raw[i:i+1]) })
+			wg.Go(func() { _, errs[i] = q.Submit(of, raw[i]) })
 			synctest.Wait()
 		}
 		leave()

@@ -111,14 +111,13 @@ type Queue struct {
 	sweptAt time.Time
 
 	// Proofs to be verified.
-	ready     []*source   // sources with waiting proofs
-	waiting   int         // number of waiting proofs
-	busy      int         // workers, and callers that verify their own proofs
-	gathering *time.Timer // starts the workers soon; nil if that is not needed
-	virtual   float64     // highest cost of a source at the time it was served; see source.virtual
+	ready   []*source // sources with waiting proofs
+	waiting int       // number of waiting proofs
+	busy    int       // workers, and callers that verify their own proofs
+	virtual float64   // highest cost of a source at the time it was served; see source.virtual
 
 	// Submissions that wait for a log entry.
-	sound     []*submission
+	verified  []*submission
 	entries   int  // being committed
 	proposing bool // fillEntries is running
 

@@ -473,7 +473,7 @@ func TestSubmitCloseEndsEverything(t *testing.T) {
 		<-ctx.Done()
 		return region.ErrUnknownOutcome
 	})
-	done := make(chan error, 4)
+	done := make(chan error, 3) // so few proofs do not wait for each other
 	for range cap(done) {
 		raw := c.proofs(1)
 		go func() {
@@ -485,7 +485,7 @@ func TestSubmitCloseEndsEverything(t *testing.T) {
 		q := c.queues[0]
 		q.mu.Lock()
 		defer q.mu.Unlock()
-		return q.proofs == 4 && q.entries > 0 && q.waiting == 0 && q.busy == 0 && len(q.sound) == 0
+		return q.proofs == cap(done) && q.entries > 0 && q.waiting == 0 && q.busy == 0 && len(q.verified) == 0
 	})
 	if err := c.queues[0].Close(); err != nil {
 		t.Fatal(err)

@@ -13,13 +13,8 @@ import (
 // Sizes of batches. A signature takes 62 µs alone and 24 µs in a batch of 64. But if one signature in a batch is bad, all of them are verified
 // again, one by one.
 const (
-	batchProofsMax = 64
-	batchProofsMin = 8 // with smaller batches, more cores gain less than they cost
-	// With more than gatherFrom proofs on their way through the node, a delay of a millisecond does not matter, and larger batches save time. So proofs
-	// then wait until a quarter of those on their way have arrived, but at most for gatherDelay.
-	gatherFrom       = 8
-	gatherShare      = 4
-	gatherDelay      = time.Millisecond
+	batchProofsMax   = 64
+	batchProofsMin   = 8  // with smaller batches, more cores gain less than they cost
 	suspectProofsMax = 16 // largest batch of a source with debt
 	badCost          = 3  // additional cost of a bad signature
 	costBytes        = 4 << 10
@@ -34,7 +29,7 @@ func (q *Queue) verify(s *submission) {
 	s.envelopes, s.outcomes, s.left = make([]*pci.Envelope, len(s.raw)), make([]Decided, len(s.raw)), len(s.raw)
 	s.texts = make([][]detached.Text, len(s.raw))
 	q.mu.Lock()
-	idle := len(s.raw) <= batchProofsMin && q.waiting == 0 && q.busy < q.cfg.workers && q.proofs <= gatherFrom
+	idle := q.proofs <= batchProofsMin && q.waiting == 0 && q.busy < q.cfg.workers
 	from := s.source
 	if len(from.waiting) == 0 {
 		from.virtual = max(from.virtual, q.virtual) // no credit for idle time
@@ -45,50 +40,39 @@ func (q *Queue) verify(s *submission) {
 	}
 	q.waiting += len(s.raw)
 	if !idle {
-		q.gather()
+		q.startWorkers()
 		q.mu.Unlock()
 		return
 	}
 	q.busy++
-	batch := q.nextBatch(time.Now())
+	batch := q.nextBatch(batchProofsMin)
 	q.mu.Unlock()
 	q.check(batch)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.busy--; q.waiting > 0 {
-		q.startWorkers()
+	q.busy--
+	q.startWorkers()
+}
+
+// batchDue reports whether the waiting proofs should be verified now. Proofs that would wait for a log entry anyway wait before they are verified,
+// which makes batches larger. The caller must hold mu.
+func (q *Queue) batchDue() bool {
+	if q.closed || q.waiting >= batchProofsMax {
+		return q.waiting > 0
 	}
+	// A worker or a proposal that is under way changes what the next entry needs. Both ask again when they end.
+	return q.waiting > 0 && q.busy == 0 && !q.proposing && q.entryDue(q.waiting)
 }
 
-// gather starts workers if enough proofs wait, and otherwise after gatherDelay. The caller must hold mu.
-func (q *Queue) gather() {
-	if q.enough() {
-		q.startWorkers()
-	} else if q.gathering == nil {
-		q.gathering = time.AfterFunc(gatherDelay, func() {
-			q.mu.Lock()
-			defer q.mu.Unlock()
-			if !q.closed {
-				q.startWorkers()
-			}
-		})
-	}
-}
-
-// enough reports whether the waiting proofs should be verified now. The caller must hold mu.
-func (q *Queue) enough() bool {
-	return q.waiting == 0 || q.closed || q.proofs <= gatherFrom || q.waiting >= min(max(q.proofs/gatherShare, batchProofsMin), batchProofsMax)
-}
-
-// startWorkers starts workers for the waiting proofs. The caller must hold mu.
+// startWorkers divides the waiting proofs among the free workers, if a batch is due. The caller must hold mu.
 func (q *Queue) startWorkers() {
-	if q.gathering != nil {
-		q.gathering.Stop()
-		q.gathering = nil
+	if q.busy == q.cfg.workers || !q.batchDue() {
+		return
 	}
-	for n := q.waiting; n > 0 && q.busy < q.cfg.workers; n -= q.batchSize() {
+	for size := q.batchSize(); q.waiting > 0 && q.busy < q.cfg.workers; {
+		batch := q.nextBatch(size)
 		q.busy++
-		q.wg.Go(q.work)
+		q.wg.Go(func() { q.work(batch) })
 	}
 }
 
@@ -97,29 +81,24 @@ func (q *Queue) batchSize() int {
 	return min(max((q.waiting+q.cfg.workers-1)/q.cfg.workers, batchProofsMin), batchProofsMax)
 }
 
-func (q *Queue) work() {
-	for first := true; ; first = false {
+// work verifies a batch, and then more batches for as long as they are due.
+func (q *Queue) work(batch []proof) {
+	for due := true; due; {
+		q.check(batch)
 		q.mu.Lock()
-		var batch []proof
-		if first || q.enough() {
-			batch = q.nextBatch(time.Now())
-		} else {
-			q.gather()
-		}
-		if len(batch) == 0 {
-			q.busy--
-			q.mu.Unlock()
-			return
+		q.busy--
+		if due = q.batchDue(); due {
+			batch = q.nextBatch(q.batchSize())
+			q.busy++
 		}
 		q.mu.Unlock()
-		q.check(batch)
 	}
 }
 
 // nextBatch removes the next batch from the queue. Sources share a batch. Only a source with debt gets batches of its own, because a bad signature
 // makes the whole batch slow. The caller must hold mu.
-func (q *Queue) nextBatch(now time.Time) []proof {
-	size := q.batchSize()
+func (q *Queue) nextBatch(size int) []proof {
+	now := time.Now()
 	batch := make([]proof, 0, size)
 	for len(batch) < size {
 		s := q.cheapest(now, len(batch) > 0)

@@ -94,37 +94,34 @@ func TestVerifyAloneIsInline(t *testing.T) {
 	})
 }
 
-// While many proofs are on their way, a new one waits for others, but only for a short time.
-func TestVerifyGathers(t *testing.T) {
+// Proofs that would wait for a log entry anyway are verified together. A bad one among them is answered when the entry before is committed.
+func TestProofsWaitBeforeTheyAreVerified(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGated(2, nil)
-		for i := range 2 * gatherShare * batchProofsMin { // on their way and already verified
-			g.admitted(t, sourceName{fmt.Sprint("old ", i), true}, 1)
-		}
-		from := time.Now()
-		if vs, err := g.submit(t.Context(), "alone", proofsOf("alone", 1)...); err != nil || vs[0].Reject != nil {
-			t.Fatalf("%+v, %v", vs, err)
-		}
-		if waited := time.Since(from); waited != gatherDelay {
-			t.Errorf("one alone waited %v", waited)
-		}
-		const enough = 2 * batchProofsMin
-		from = time.Now()
+		g, commit := newGated(1, nil), make(chan struct{})
+		g.cfg.Region().(*fakeRegion).on(func(context.Context, int) error { <-commit; return nil })
 		var wg sync.WaitGroup
-		for i := range enough {
-			raw := proofsOf(fmt.Sprintf("agent-%d", i), 1)
+		submit := func(wantRejected bool, raw ...[]byte) {
 			wg.Go(func() {
-				if vs, err := g.submit(t.Context(), fmt.Sprint(i), raw...); err != nil || vs[0].Reject != nil {
-					t.Errorf("proof %d: %+v, %v", i, vs, err)
+				if vs, err := g.submit(t.Context(), "a", raw...); err != nil || (vs[0].Reject != nil) != wantRejected {
+					t.Errorf("got %+v, %v; want rejected: %v", vs, err, wantRejected)
 				}
 			})
+			synctest.Wait()
 		}
+		submit(false, proofsOf("first", batchProofsMax)...)
+		raw := proofsOf("later", 10)
+		submit(true, forged(raw[0]))
+		for _, one := range raw[1:] {
+			submit(false, one)
+		}
+		if got := len(g.seen()); got != 1 {
+			t.Errorf("%d batches while the first entry is being committed, want 1", got)
+		}
+		began := time.Now()
+		close(commit)
 		wg.Wait()
-		if waited := time.Since(from); waited > gatherDelay {
-			t.Errorf("%d together waited %v", enough, waited)
-		}
-		if got := len(g.seen()); got < 2 || got > 1+4 {
-			t.Errorf("%d proofs in %d batches", 1+enough, got)
+		if got := g.seen(); len(got) != 2 || len(got[1]) != len(raw) || time.Since(began) != 0 {
+			t.Errorf("batches %v after %v, want the later proofs in one batch, at once", got, time.Since(began))
 		}
 	})
 }
