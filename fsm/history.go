@@ -138,7 +138,7 @@ func (e *Entry) sessionState() (session.State, error) {
 // Limits of the search for the ancestor that a rollback names.
 const (
 	rollbackStepsMax = 256 // number of the session's newest steps that are searched
-	rollbackMerge    = 16  // a merge counts as so many steps, because its parents must be read from the entry
+	rollbackMerge    = 16  // steps that a merge counts as, because its parents must be read from the entry
 )
 
 // ancestor returns the state of the node that a rollback names, which must be an ancestor of the tip. It goes through

@@ -286,7 +286,7 @@ func TestStateVersionsThatAreNotKnown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for version, says := range map[string]string{"3": "found the region anew", "5": "install the newer bizra"} {
+	for version, says := range map[string]string{"3": "found a new region", "5": "install the newer bizra"} {
 		forged := strings.Replace(string(entries[0]), `"state_version":4`, `"state_version":`+version, 1)
 		m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }})
 		if err != nil {

@@ -124,7 +124,7 @@ func (v *View) Recoveries() (times int64, err error) {
 // and may have lost statements that it signed. Until a document gives it new keys, it makes no checkpoints and gives no votes.
 func (v *View) NeedsKeys() (bool, error) { return needsKeys(v.enc, v.snap, v.region) }
 
-// Continues reports whether the region continues its ledger under the next document, instead of leaving or starting anew.
+// Continues reports whether the region continues its ledger under the next document, instead of leaving or starting a new one.
 func (v *View) Continues(next *federation.Document) (bool, error) {
 	now, err := v.Document()
 	if err != nil {

@@ -39,7 +39,7 @@ type VersionError struct {
 // Error says which program to install.
 func (e *VersionError) Error() string {
 	if e.Version < e.Oldest {
-		return fmt.Sprintf("state version %d is in force, and this program knows only version %d and later ones: install an older bizra, or found the region anew", e.Version, e.Oldest)
+		return fmt.Sprintf("state version %d is in force, and this program knows only version %d and later ones: install an older bizra, or found a new region", e.Version, e.Oldest)
 	}
 	install := "the newer bizra that knows it"
 	if e.Program != "" {

@@ -65,12 +65,12 @@ func (v *Verifier) verifyBatch(envs []*Envelope, errs []error) {
 		}
 	}
 	// A batch of one signature is slower than a single verification.
-	sound := signed > 1 && batch.VerifyBatchOnly(nil)
+	allValid := signed > 1 && batch.VerifyBatchOnly(nil)
 	for i, e := range envs {
 		switch {
 		case e == nil:
 			errs[i] = Rejectf(RejectSignature, "there is no envelope")
-		case e.Signature == nil || !sound:
+		case e.Signature == nil || !allValid:
 			errs[i] = e.Verify()
 		}
 	}

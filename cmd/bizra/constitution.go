@@ -66,7 +66,7 @@ and what would be right. The exit code is 1 if there is a fault.`,
 
 type lintReport struct {
 	File       string                `json:"file"`
-	Sound      bool                  `json:"sound"`
+	Valid      bool                  `json:"valid"`
 	PolicyHash string                `json:"policy_hash,omitempty"`
 	Rules      int                   `json:"rules"`
 	Problems   constitution.Problems `json:"problems"`
@@ -85,14 +85,14 @@ func runConstitutionLint(cmd *cobra.Command, args []string) error {
 	report := lintReport{File: args[0], Problems: append(constitution.Problems{}, problems...)}
 	switch {
 	case err == nil:
-		report.Sound, report.PolicyHash, report.Rules = true, c.PolicyHash(), len(c.Rules)
+		report.Valid, report.PolicyHash, report.Rules = true, c.PolicyHash(), len(c.Rules)
 	case !faulty:
 		return err
 	}
 	if err := show(cmd, report, report.writeTo); err != nil {
 		return err
 	}
-	if !report.Sound {
+	if !report.Valid {
 		return fmt.Errorf("%s has %s and cannot be adopted", args[0], words.Count(len(problems), "fault", "faults"))
 	}
 	noteLostRules(cmd, args[0], builtInConstitution(), c)
@@ -110,7 +110,7 @@ func (r *lintReport) writeTo(w io.Writer) {
 		}
 		fmt.Fprintf(w, "%s: %s\n", place, p.Message)
 	}
-	if r.Sound {
+	if r.Valid {
 		fmt.Fprintf(w, "%s is valid: %d rules, policy hash %s\n", r.File, r.Rules, r.PolicyHash)
 	}
 }

@@ -109,7 +109,7 @@ type (
 	// Alarm is for the operators.
 	Alarm struct {
 		Kind   AlarmKind
-		Region string // whom it is about
+		Region string // the region that it is about
 		Detail string
 	}
 )

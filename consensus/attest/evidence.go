@@ -90,14 +90,14 @@ func (m *Machine) rewritten(r *region, sorted []signed) (e *checkpoint.Evidence,
 		if err != nil {
 			return err
 		}
-		sound := int64(0) // size up to which the ledger contains all that was voted for, since each vote extends the one before
+		matched := int64(0) // the ledger contains every vote up to this size, because each vote extends the one before
 		if last := r.votedSize(); last > 0 && last <= size {
 			same, err := sameRoot(v, &r.votes[len(r.votes)-1].Checkpoint)
 			if err != nil {
 				return err
 			}
 			if same {
-				sound = last
+				matched = last
 			}
 		}
 		var first *signed
@@ -106,7 +106,7 @@ func (m *Machine) rewritten(r *region, sorted []signed) (e *checkpoint.Evidence,
 			if n.Size > size {
 				return nil
 			}
-			same := n.Size <= sound && slices.ContainsFunc(r.votes, func(o signed) bool { return o.Checkpoint == n.Checkpoint })
+			same := n.Size <= matched && slices.ContainsFunc(r.votes, func(o signed) bool { return o.Checkpoint == n.Checkpoint })
 			if !same {
 				same, err = sameRoot(v, &n.Checkpoint)
 			}

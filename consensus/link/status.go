@@ -71,7 +71,7 @@ type Reached struct {
 type statusRequest struct {
 	Seals    []int64 `cbor:"1,keyasint,omitempty"` // numbers of requested seals
 	Withheld []int64 `cbor:"2,keyasint,omitempty"` // and of withheld ones
-	Reach    bool    `cbor:"3,keyasint,omitempty"` // connect to the asking node anew
+	Reach    bool    `cbor:"3,keyasint,omitempty"` // open a new connection to the asking node
 }
 
 // StatusConfig configures [ServeStatus].
@@ -84,7 +84,7 @@ type StatusConfig struct {
 	Recoveries func() int64
 	// Acknowledged returns the last committed Raft entry that a voter acknowledged to this node.
 	Acknowledged func(peer.ID) uint64
-	// Reach connects to a node anew, and returns the address that worked.
+	// Reach opens a new connection to a node, and returns the address that worked.
 	Reach func(context.Context, peer.ID) (address string, err error)
 	Wall  func() time.Time // wall clock
 	// Read reads this node's state, possibly stale. It may fail while there is none.
@@ -171,7 +171,7 @@ func (a *Asker) Status(ctx context.Context, p peer.ID, seals ...int64) (*NodeSta
 	return a.request(ctx, p, &statusRequest{Seals: seals})
 }
 
-// Reached asks a node to connect to this one anew.
+// Reached asks a node to open a new connection to this one.
 func (a *Asker) Reached(ctx context.Context, p peer.ID) (Reached, error) {
 	s, err := a.request(ctx, p, &statusRequest{Reach: true})
 	if err == nil && s.Reached == nil {

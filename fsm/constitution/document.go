@@ -69,7 +69,7 @@ type Thresholds struct {
 	MeasuredAfter             int64   // number of an agent's outcomes from which the measured SNR limits its claims
 }
 
-// Limits limit how much a sender may do.
+// Limits says who may send proofs, and how many.
 type Limits struct {
 	RefusalsPerMinute        int64 // refused proofs that become entries, for each key and minute of log time
 	StateMismatchesPerMinute int64 // the same for STATE_MISMATCH and refusals by a rule, which happen to honest agents too

@@ -200,7 +200,7 @@ func (m *Market) Audit() error {
 			if err != nil {
 				return fmt.Errorf("market: read licence %d: %w", number, err)
 			}
-			if !found || !l.sound() || l.Owner != h.Owner || l.Number != number || number >= m.head.Next {
+			if !found || !l.inRange() || l.Owner != h.Owner || l.Number != number || number >= m.head.Next {
 				return fmt.Errorf("%w: holder %q has licence %d, which is %+v", ErrRecords, h.Owner, number, l)
 			}
 			value += l.Price

@@ -38,8 +38,8 @@ type Licence struct {
 	DeclaredMillis int64 // log time of the last declaration by a holder
 }
 
-// sound reports whether the values are in range. Sums over damaged records could overflow.
-func (l *Licence) sound() bool {
+// inRange reports whether the values are in range. Sums over damaged records could overflow.
+func (l *Licence) inRange() bool {
 	return l.Resource < ResourceCount && l.Quantity >= 1 && l.Quantity <= QuantityMax && l.Price >= Credit && l.Price <= ValueMax &&
 		l.DeclaredMillis >= 0 && l.DeclaredMillis <= timeMillisMax
 }

@@ -80,7 +80,7 @@ func (s *step) add(h Holder, existed bool) (*account, error) {
 		if err != nil {
 			return nil, fmt.Errorf("market: read licence %d: %w", number, err)
 		}
-		if !found || !l.sound() {
+		if !found || !l.inRange() {
 			return nil, fmt.Errorf("%w: holder %q has licence %d, which is %+v", ErrRecords, h.Owner, number, l)
 		}
 		a.licences[i] = l
