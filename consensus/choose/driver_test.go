@@ -25,13 +25,18 @@ type cluster struct {
 // leader is a region of one voter. It implements [choose.Raft].
 type leader struct {
 	*testregion.Region
-	driver   *choose.Driver
-	commands int
+	driver     *choose.Driver
+	commands   int
+	offline    bool  // nobody polls its driver
+	adoptsUpTo int64 // if it is not 0, the commands that adopt later versions are lost
 }
 
 func (*leader) IsLeader() bool { return true }
 
 func (l *leader) StepDocument(s *fsm.DocumentStep, document []byte, leaver fsm.LockReport) error {
+	if l.adoptsUpTo > 0 && s.Version > l.adoptsUpTo {
+		return errors.New("leadership lost")
+	}
 	l.commands++
 	l.Apply(fsm.EncodeDocumentStep(l.Now, s, document, leaver))
 	return nil
@@ -66,6 +71,9 @@ func (c *cluster) settle() {
 		idle := true
 		for _, name := range c.fed.Document.RegionNames() {
 			l := c.regions[name]
+			if l.offline {
+				continue
+			}
 			before := l.commands
 			l.driver.Poll(c.t.Context(), l)
 			idle = idle && l.commands == before
@@ -77,12 +85,15 @@ func (c *cluster) settle() {
 	c.t.Fatal("the drivers still propose commands after 50 polls")
 }
 
-// change lets all regions approve a new document, and checks that they adopt it and take over the locks.
-func (c *cluster) change(change func(*federation.Document)) {
+// approve lets the operators of all regions that are online approve a new document.
+func (c *cluster) approve(change func(*federation.Document)) (next *testfed.Federation) {
 	c.t.Helper()
-	next := c.fed.Next(change)
+	next = c.fed.Next(change)
 	for _, name := range c.fed.Document.RegionNames() {
 		l, data := c.regions[name], next.Adopts()
+		if l.offline {
+			continue
+		}
 		data["region"] = name
 		l.Now += 600_000 // a new sender repeats the nonces of the last one
 		proof := c.fed.Operator(name, l.Now).Sign(fsm.ActionFederationApprove, data, "")
@@ -90,12 +101,24 @@ func (c *cluster) change(change func(*federation.Document)) {
 			c.t.Fatalf("approval in region %s: %v %s", name, rec.Code, rec.Message())
 		}
 	}
+	return next
+}
+
+// change makes the regions that are online adopt a new document and take over the locks.
+func (c *cluster) change(change func(*federation.Document)) {
+	c.t.Helper()
+	c.adopt(c.approve(change))
+}
+
+// adopt checks that the regions that are online adopt an approved document and take over the locks.
+func (c *cluster) adopt(next *testfed.Federation) {
+	c.t.Helper()
 	c.settle()
 	was := c.fed.Document
 	c.fed = next
 	for _, name := range next.Document.RegionNames() {
 		l := c.regions[name]
-		if !was.SameLedger(next.Document, name) {
+		if l.offline || !was.SameLedger(next.Document, name) {
 			continue
 		}
 		if taken, err := l.View().LocksTaken(); err != nil || !taken || l.Machine.InForce().Version != next.Document.Version {

@@ -1,6 +1,7 @@
 package choose_test
 
 import (
+	"slices"
 	"testing"
 
 	"golang.org/x/mod/sumdb/tlog"
@@ -92,6 +93,38 @@ func TestHonestOriginIsPendingOnlyWhileTheCopyLags(t *testing.T) {
 	clear(c.noCopy)
 	c.settle()
 	c.mustVote("a", b.View().Ledger(), b.Machine.Size())
+}
+
+// TestReportsFromLaterDocuments: region a was offline while the others removed region b and deleted their locks on it. While a catches
+// up, it passes versions that still have b. It must not conclude from the newest reports that nobody has voted for b.
+func TestReportsFromLaterDocuments(t *testing.T) {
+	c := newCluster(t, 5)
+	certified, other := testfed.Fork(40, 40, ""), testfed.Fork(40, 5, "'")
+	for _, name := range []string{"c", "d", "e"} {
+		c.mustVote(name, certified, 19)
+	}
+	a := c.regions["a"]
+	a.offline = true
+	c.changeThreshold(0.96)
+	c.changeThreshold(0.97)
+	third := c.fed
+	c.change(func(d *federation.Document) { d.Regions = slices.Delete(d.Regions, 1, 2) })
+	c.changeThreshold(0.98)
+	newest := c.fed
+
+	a.offline, a.adoptsUpTo = false, third.Document.Version
+	for range 5 {
+		a.driver.Poll(t.Context(), a)
+	}
+	c.fed = third
+	if got := a.Machine.InForce().Version; got != third.Document.Version {
+		t.Fatalf("region a has version %d, want %d", got, third.Document.Version)
+	}
+	if c.vote("a", other, 30) == "" {
+		t.Error("region a votes for a ledger that contradicts a certificate")
+	}
+	a.adoptsUpTo, c.fed = 0, newest
+	c.adopt(newest)
 }
 
 func (c *cluster) changeThreshold(least float64) {

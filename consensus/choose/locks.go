@@ -106,9 +106,7 @@ func (l Ledgers) readHandover(before, doc *federation.Document) (*handover, erro
 		if !before.SameLedger(doc, name) {
 			continue
 		}
-		if r, err := query(l, name, (*fsm.View).LockReport); err == nil { // otherwise the region counts as silent
-			h.add(r)
-		}
+		_ = l.Read(name, h.addFrom) // after an error, the region counts as silent
 	}
 	complete := 0
 	for i := range h.reports {
@@ -122,7 +120,21 @@ func (l Ledgers) readHandover(before, doc *federation.Document) (*handover, erro
 	return h, nil
 }
 
-// add adds a report, unless it is from an earlier handover. A later one counts, because a region's locks only grow.
+// addFrom adds the report in a region's state, unless that region has adopted a later document. Its report may then lack locks that this
+// handover needs: on an origin that has left since, or under a log key that h.doc lacks. This region adopts that document next.
+func (h *handover) addFrom(v *fsm.View) error {
+	inForce, err := v.Document()
+	if err != nil || inForce.Version > h.doc.Version {
+		return err
+	}
+	r, err := v.LockReport()
+	if err == nil {
+		h.add(r)
+	}
+	return err
+}
+
+// add adds a report, unless it is from an earlier handover.
 func (h *handover) add(r fsm.LockReport) {
 	if r.Version < h.doc.Version {
 		return
