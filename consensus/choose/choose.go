@@ -57,16 +57,15 @@ func (f *Federation) Step() *fsm.DocumentStep {
 	if n := len(own.Prepared); n > 0 && len(own.Prepared[n-1].Signature) == 0 {
 		return step(fsm.StepSignPrepare, own.Prepared[n-1].Round, own.Prepared[n-1].Digest, nil)
 	}
-	// Commit to what a quorum has prepared, unless this region has voted in a later round.
-	prepared := f.newestPrepareQuorum()
-	if prepared.round >= max(1, own.Round()) && prepared.round > own.Committed.Round {
-		return step(fsm.StepCommit, prepared.round, prepared.digest, prepared.signatures)
+	if s := f.commitStep(); s != nil {
+		return s
 	}
 	// Prepare a document in a new round.
 	round := f.currentRound()
 	if round <= own.Round() {
 		return nil
 	}
+	prepared := f.newestPrepareQuorum()
 	digest, ok := f.documentToPrepare(&prepared)
 	if !ok {
 		return nil
@@ -76,6 +75,15 @@ func (f *Federation) Step() *fsm.DocumentStep {
 		s.Seen, s.Endorsements = prepared.round, prepared.signatures
 	}
 	return s
+}
+
+// commitStep returns the commit to what a quorum has prepared, or nil. A region that has voted in a later round cannot commit.
+func (f *Federation) commitStep() *fsm.DocumentStep {
+	own, prepared := f.Choices[f.Region], f.newestPrepareQuorum()
+	if prepared.round < max(1, own.Round()) || prepared.round <= own.Committed.Round {
+		return nil
+	}
+	return &fsm.DocumentStep{Step: fsm.StepCommit, Version: f.Document.Version + 1, Round: prepared.round, Digest: prepared.digest, Endorsements: prepared.signatures}
 }
 
 // Sign adds the region's signature to a step that signs. It calls cosignKey only for such a step, because a region without its keys can still adopt

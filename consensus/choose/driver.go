@@ -1,6 +1,7 @@
 package choose
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -65,6 +66,9 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	}
 	f.TimedOut = d.round > 0 && time.Since(d.roundSince) > roundTimeout*time.Duration(min(d.round, roundTimeoutFactorMax))
 	s := f.Step()
+	if taken && d.EndedBy() > 0 {
+		s = cmp.Or(f.commitStep(), s) // the decision is made, but the others may need the report in this region's commit
+	}
 	switch {
 	case s != nil && (taken || s.Step == fsm.StepAdopt):
 		// An adoption does not wait for the locks. If this region was offline, the regions whose reports it lacks may have left.
@@ -135,8 +139,9 @@ func (d *Driver) adoption(f *Federation, s *fsm.DocumentStep) (document []byte, 
 		if d.endedBy.Swap(next.Version) == 0 {
 			d.Log.Warn("this region is no longer a part of the federation: the others have adopted a federation document without its keys, and no longer attest its proofs",
 				"version", next.Version)
+			return nil, leaver, busyInterval // it may still have to commit; see Poll
 		}
-		return nil, leaver, time.Minute
+		return nil, leaver, IdleInterval
 	}
 	leaver, expected := d.Ledgers.leaverReport(f.Document, next, s)
 	if expected && time.Since(d.roundSince) < roundTimeout {
@@ -145,8 +150,8 @@ func (d *Driver) adoption(f *Federation, s *fsm.DocumentStep) (document []byte, 
 	return document, leaver, 0
 }
 
-// leaverReport returns the report of the region whose ledger ends with the next document. expected is true if that region has
-// committed, and so has made a report, but this node does not have the report yet.
+// leaverReport returns the report of the region whose ledger ends with the next document. expected is true if this node
+// lacks the report and should wait for it: that region has committed, or the other reports are too few without it.
 func (l Ledgers) leaverReport(now, next *federation.Document, s *fsm.DocumentStep) (report fsm.LockReport, expected bool) {
 	for _, name := range now.RegionNames() {
 		if name == l.Region || now.SameLedger(next, name) {
@@ -155,7 +160,19 @@ func (l Ledgers) leaverReport(now, next *federation.Document, s *fsm.DocumentSte
 		if report, err := query(l, name, (*fsm.View).LockReport); err == nil && report.Version >= s.Version {
 			return report, false
 		}
-		return report, slices.ContainsFunc(s.Endorsements, func(e federation.Endorsement) bool { return e.Region == name })
+		committed := slices.ContainsFunc(s.Endorsements, func(e federation.Endorsement) bool { return e.Region == name })
+		return report, committed || l.countReports(now, s.Version) < federation.DecisionQuorum(len(now.Regions))
 	}
 	return report, false
+}
+
+// countReports returns the number of regions that have reported for a version. This region always counts, because it can report later.
+// A signature in the decision proves no report: a liar can sign outside its ledger.
+func (l Ledgers) countReports(now *federation.Document, version int64) (count int) {
+	for _, name := range now.RegionNames() {
+		if r, err := query(l, name, (*fsm.View).LockReport); name == l.Region || err == nil && r.Version >= version {
+			count++
+		}
+	}
+	return count
 }

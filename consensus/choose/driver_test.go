@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 
 	"github.com/bizra/bizra/consensus/choose"
 	"github.com/bizra/bizra/fsm"
@@ -133,6 +134,34 @@ func TestDriversRemoveARegion(t *testing.T) {
 	if by, other := c.regions["e"].driver.EndedBy(), c.regions["a"].driver.EndedBy(); by != 2 || other != 0 {
 		t.Errorf("the removed region was ended by version %d and another one by %d, want 2 and 0", by, other)
 	}
+}
+
+// TestLiarWithholdsItsReportWhileARegionLeaves: the liar d signs its commit outside its ledger, so it never reports. It shows the decision
+// before the honest region e has committed to its own removal. Without the report of e, the others would never vote again.
+func TestLiarWithholdsItsReportWhileARegionLeaves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5)
+		liar, leaver := c.regions["d"], c.regions["e"]
+		next := c.approve(func(d *federation.Document) { d.Regions = d.Regions[:4] })
+		for range 2 { // it prepares and signs
+			liar.driver.Poll(t.Context(), liar)
+		}
+		liar.offline, leaver.offline = true, true
+		c.settle()
+		adopt := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
+		for _, name := range []string{"a", "b", "c", "d"} {
+			signature, err := c.fed.Cosign[name].Sign(c.fed.Document.VoteText(federation.Vote{Version: 2, Round: 1, Commit: true, Digest: adopt.Digest}))
+			if err != nil {
+				t.Fatal(err)
+			}
+			adopt.Endorsements = append(adopt.Endorsements, federation.Endorsement{Region: name, Signature: signature})
+		}
+		liar.Apply(fsm.EncodeDocumentStep(liar.Now, adopt, next.Document.Canonical(), fsm.LockReport{}))
+		c.settle()
+		leaver.offline = false
+		leaver.driver.Poll(t.Context(), leaver)
+		c.adopt(next)
+	})
 }
 
 // TestUnreadableStateIsNotAMissingDocument: the HTTP API answers 404 for [fsm.ErrNotFound], and a client would stop asking.
