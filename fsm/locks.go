@@ -270,7 +270,13 @@ func (m *Machine) locksTaken() (bool, error) {
 	return version == m.head.Document, err
 }
 
-// locksTakenOn reports whether the handover is finished for an origin, so that the region may vote for it.
+// LocksTakenOn reports whether the handover is finished for an origin, so that the region may vote for it.
+func (v *View) LocksTakenOn(origin string) (bool, error) {
+	taken, err1 := v.LocksTaken()
+	pending, err2 := v.PendingOrigins()
+	return taken && !slices.Contains(pending, origin), errors.Join(err1, err2)
+}
+
 func (m *Machine) locksTakenOn(origin string) (bool, error) {
 	taken, err1 := m.locksTaken()
 	pending, err2 := pendingOrigins(m.enc, m.txn)

@@ -122,6 +122,7 @@ type region struct {
 	accused     proposal
 	voted       proposal
 	votedUntil  int64 // for the rate limit, see [VoteMillis]
+	awaitsLocks bool  // the last vote was refused with [fsm.RefusedLocks]
 	diverged    *Diverged
 	refusal     []byte // newest refusal message of this region about its checkpoints
 	refused     refusedCheckpoint

@@ -1,8 +1,10 @@
 package attest_test
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 )
@@ -32,5 +34,34 @@ func TestLockOnALaterSealDoesNotStopVotes(t *testing.T) {
 	}
 	if st := origin.nodes[0].att.Status(); st.Waiting > 0 {
 		t.Errorf("%d seals still wait for a certificate, want none; the last events:\n%s", st.Waiting, last(w.out.String(), 12))
+	}
+}
+
+// TestVotesForAPendingOriginAreNotRepeated: an origin that has forked can stay pending for ever. Each attempt is a Raft command without effect.
+func TestVotesForAPendingOriginAreNotRepeated(t *testing.T) {
+	w := newWorld(t, 4, 1, "a")
+	origin := w.regions["a"]
+	origin.sealed(w, 1)
+	run := func() {
+		for range 10 {
+			for _, n := range w.all() {
+				n.zone.commit()
+				n.zone.applyAll()
+				n.follow("a")
+			}
+			w.deliver(func(packet) bool { return true })
+			w.tick(attest.RetryMillis)
+		}
+	}
+	run()
+	if got := strings.Count(w.out.String(), "b-1: propose vote a"); got != 1 {
+		t.Errorf("region b proposed %d votes for a pending origin, want 1", got)
+	}
+	for _, z := range w.regions {
+		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, nil))
+	}
+	run()
+	if st := origin.nodes[0].att.Status(); st.Waiting > 0 || st.Size == 0 {
+		t.Errorf("after the handover, %d seals wait and %d entries are certified; the last events:\n%s", st.Waiting, st.Size, last(w.out.String(), 12))
 	}
 }

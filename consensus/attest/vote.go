@@ -98,6 +98,15 @@ func (m *Machine) vote(r *region) error {
 	if r.self || m.own.needsKeys {
 		return nil
 	}
+	if r.awaitsLocks { // possibly for ever, so do not fill Raft's log with attempts
+		if err := m.read(func(v *fsm.View) error {
+			taken, err := v.LocksTakenOn(r.name)
+			r.awaitsLocks = !taken
+			return err
+		}); err != nil || r.awaitsLocks {
+			return err
+		}
+	}
 	return m.readCopy(r, func(v *fsm.View) error { return m.voteByCopy(r, v) })
 }
 
@@ -260,6 +269,7 @@ func (m *Machine) refuse(r *region, c *checkpoint.Checkpoint, code, detail strin
 
 // appliedVote cosigns the checkpoint of an applied vote.
 func (m *Machine) appliedVote(r *region, res *fsm.Attested) error {
+	r.awaitsLocks = res.Refusal == fsm.RefusedLocks
 	if !res.Accepted() {
 		// Retry later: this leader may not have applied all entries yet.
 		r.voted = proposal{max(res.Size, r.voted.size), m.now}
