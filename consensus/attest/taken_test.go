@@ -53,9 +53,11 @@ func TestVotesForAPendingOriginAreNotRepeated(t *testing.T) {
 			w.tick(attest.RetryMillis)
 		}
 	}
+	proposed := func() int { return strings.Count(w.out.String(), "b-1: propose vote a") }
 	run()
-	if got := strings.Count(w.out.String(), "b-1: propose vote a"); got != 1 {
-		t.Errorf("region b proposed %d votes for a pending origin, want 1", got)
+	first := proposed()
+	if run(); first == 0 || proposed() != first {
+		t.Errorf("region b proposed %d votes for a pending origin and later %d more, want none after the first refusal", first, proposed()-first)
 	}
 	for _, z := range w.regions {
 		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, nil))
