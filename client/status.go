@@ -146,6 +146,7 @@ type RegionStatus struct {
 	Certified int64  `json:"certified"`           // number of its entries that its newest known certificate covers
 	Waiting   int    `json:"waiting,omitempty"`   // number of its checkpoints that wait for this region's vote
 	Missing   int    `json:"missing,omitempty"`   // number of this region's seals that it has not cosigned
+	Pending   bool   `json:"pending,omitempty"`   // it gets no votes until this region has taken over the locks on it
 	Refuses   string `json:"refuses,omitempty"`   // why it refuses to cosign this region's checkpoints
 	Refusal   string `json:"refusal,omitempty"`   // why this region refuses to cosign its checkpoints
 	Diverged  string `json:"diverged,omitempty"`  // why executing its ledger gave another result

@@ -144,6 +144,11 @@ func (n *Node) attestationStatus(s *client.Status) error {
 		} else if isVoter && needs {
 			a.Unsigned = "it needs new keys, because it was recovered or there is evidence against it: `bizra region readmit` makes them"
 		}
+		if isVoter {
+			if err := markPending(v, s.Regions); err != nil {
+				return err
+			}
+		}
 		next, err := v.Certified()
 		a.Waiting = v.Seals() - next
 		if err != nil || next == 0 {
@@ -155,6 +160,21 @@ func (n *Node) attestationStatus(s *client.Status) error {
 		}
 		return err
 	})
+}
+
+// markPending marks the regions that get no votes because the handover of locks is not finished for them.
+func markPending(v *fsm.View, regions []client.RegionStatus) error {
+	if size, err := v.Ledger().Size(); err != nil || size == 0 { // the region is not founded yet
+		return err
+	}
+	for i := range regions {
+		taken, err := v.LocksTakenOn(regions[i].Region)
+		if err != nil {
+			return err
+		}
+		regions[i].Pending = !taken
+	}
+	return nil
 }
 
 // regionStatusOf returns the status of a region, and adds one if there is none.

@@ -39,6 +39,16 @@ func TestAlarms(t *testing.T) {
 	}
 }
 
+// TestStatusShowsAPendingRegion: region a begins with version 2 of the document and cannot reach region b, so it cannot take over the locks.
+func TestStatusShowsAPendingRegion(t *testing.T) {
+	a := startNode(t, testfed.New(2, 1, testfed.Later(2)).Home(t, "a", 0))
+	defer closeNode(t, a)
+	check.Eventually(t, time.Minute, "the status says that region b is pending", func() bool {
+		s, err := a.Status()
+		return err == nil && len(s.Regions) == 1 && s.Regions[0].Pending
+	})
+}
+
 // TestWhatANodeShowsOfItsFederation runs two regions of one voter each.
 func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	fed := testfed.New(2, 1, testfed.Open)
@@ -81,7 +91,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Errorf("given again: %s", got)
 	}
 	s = until("b knows it", b, func(s *client.Status) bool { return len(s.Regions) == 1 && s.Regions[0].Certified >= size })
-	if r := s.Regions[0]; r.Region != "a" || r.Voted < size || r.Refuses != "" || r.Refusal != "" || r.Evidence {
+	if r := s.Regions[0]; r.Region != "a" || r.Voted < size || r.Refuses != "" || r.Refusal != "" || r.Evidence || r.Pending {
 		t.Errorf("%+v", r)
 	}
 	o, err := backend{a}.Outlook(t.Context())
