@@ -29,7 +29,8 @@ const (
 const preparedMax = 16
 
 // ApprovalsPerDayMax is the number of approvals that one operator may send for one version in a day of log time. Each can add a
-// document of 1 MiB to the store of every node, for ever. The limit is for each operator, so that a stolen key cannot block its own removal.
+// document of 1 MiB to the store of every node, for ever. Each key has its own count, so a thief cannot use up the
+// approvals of the other operators or of the recovery key.
 const ApprovalsPerDayMax = 16
 
 // DocumentStep is the outcome of an entry of kind document.
@@ -111,7 +112,7 @@ func (c *Choice) approve(a DocumentApproval) (newest bool) {
 	return true
 }
 
-// countSent counts an approval that [Choice.approve] has seen, and reports whether its sender is within the limit.
+// countSent counts an approval, and reports whether its sender is within the limit. Call [Choice.approve] first, which adds the sender's record.
 func (c *Choice) countSent(operator [32]byte, logMillis int64) (allowed bool) {
 	a := &c.Approvals[slices.IndexFunc(c.Approvals, func(a DocumentApproval) bool { return a.Operator == operator })]
 	if day := logMillis / (minutesPerDay * minuteMillis); day != a.Day {

@@ -153,7 +153,7 @@ func parseReport(version int64, text []byte) (LockReport, error) {
 const reportBytesMax = federation.RegionsMax * (LocksReportedMax*checkpoint.NoteBytesMax + 64)
 
 // LeaverReport returns the report of the region that left the federation last. The others delete their copies of its ledger, so
-// they save the report when they adopt the document. It is empty if this region did not have it then.
+// they save the report when they adopt the document. It is empty if this region had not received the report by then.
 func (v *View) LeaverReport() (report LockReport, err error) {
 	_, err = loadVersioned(v.enc, v.snap, leaverKey(), &report)
 	return report, err
@@ -218,8 +218,9 @@ func notesByOrigin(d *federation.Document, notes [][]byte) map[string][][]byte {
 	return byOrigin
 }
 
-// replaceTaken sets the locks that the region has taken over on an origin. Those from the previous handover can go, because a
-// quorum of reports covers all that matter. A lock on an earlier generation stays, because nobody can verify it in a report.
+// replaceTaken sets the locks that the region has taken over on an origin. It deletes those from the previous handover, because
+// the new ones cover every certificate that they covered. It keeps a lock on an earlier generation of the origin: the document no longer has
+// that generation's key, so no report can replace the lock.
 func (m *Machine) replaceTaken(origin string, notes [][]byte) error {
 	lock, err := lockOf(m.enc, m.txn, origin)
 	if err != nil {
@@ -327,9 +328,8 @@ func (m *Machine) forgetGeneration(origin string, next *federation.Document) err
 	return nil
 }
 
-// lastVoteUpTo returns the newest checkpoint of at most size entries that this region voted for, or nil. generation is the origin
-// line of the present generation's checkpoints. If that generation got no such vote, the result is the vote that [Machine.forgetGeneration]
-// kept from an earlier one.
+// lastVoteUpTo returns this region's newest vote for at most size entries, or nil. That may be a vote for an earlier generation, which
+// [Machine.forgetGeneration] has moved to l.Taken. generation is the origin line of the present generation, and tells the two apart.
 func (l *Lock) lastVoteUpTo(size int64, generation string) []byte {
 	for _, note := range slices.Backward(l.Notes) {
 		if c, err := UnverifiedCheckpoint(note); err == nil && c.Size <= size {

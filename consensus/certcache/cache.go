@@ -94,7 +94,7 @@ func (c *Cache) Validate(st *attest.Statement) gossip.Validation {
 	return v
 }
 
-// Status returns what the cache knows about the other regions. It includes the region own only if there is evidence against it.
+// Status returns what the cache knows about the other regions. own is the node's region, which is listed only if there is evidence against it.
 func (c *Cache) Status(doc *federation.Document, own string) attest.MachineStatus {
 	st := attest.MachineStatus{NeededEach: federation.Quorum(len(doc.Regions)) - 1}
 	c.mu.Lock()

@@ -18,7 +18,7 @@ const (
 	// IdleInterval is the time between two calls of [Driver.Poll] while the document is not being changed.
 	IdleInterval = 3 * time.Second
 	busyInterval = 500 * time.Millisecond
-	// Round r times out after r times roundTimeout, so that a round is at last long enough for a slow network.
+	// Round r times out after r times roundTimeout, so that rounds eventually become long enough for a slow network.
 	roundTimeout          = 10 * time.Second
 	roundTimeoutFactorMax = 12
 )

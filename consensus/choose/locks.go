@@ -20,7 +20,7 @@ import (
 func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document) (taken bool, err error) {
 	l := d.Ledgers
 	var needsKeys bool
-	var origins []string // whose locks are missing
+	var origins []string // on which this region must still take over locks
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		var err1, err2, err3 error
 		taken, err1 = v.LocksTaken()
@@ -149,8 +149,8 @@ func (h *handover) add(r fsm.LockReport) {
 	h.reports = append(h.reports, report{r, notes})
 }
 
-// enough reports whether a number of reports cover every checkpoint that was certified before the previous document. A quorum
-// includes an honest region that voted for the recent ones. Among f+1 complete reports, an honest one has the older ones.
+// enough returns true if the counts suffice for a handover to version v. A quorum of reports includes an honest one with the votes cast under
+// v-2. Among f+1 complete reports, an honest one has all older locks. Votes under v-1 need no handover, because quorums of v-1 and v overlap.
 func (h *handover) enough(reports, complete int) bool {
 	n := len(h.before.Regions)
 	return n == 1 || reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
@@ -196,9 +196,9 @@ func (h *handover) locksOn(origin string, inCopy func(*checkpoint.Checkpoint) bo
 	}
 	type candidate struct {
 		complete bool
-		missing  []lock // from the copy
+		missing  []lock // the report's checkpoints that the copy lacks
 	}
-	var largest lock // in the copy
+	var largest lock // of the reported checkpoints that the copy contains
 	candidates := make([]candidate, len(h.reports))
 	for i := range h.reports {
 		candidates[i].complete = h.reports[i].CompleteFor(origin)

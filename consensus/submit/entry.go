@@ -47,7 +47,7 @@ func (q *Queue) fillsEntry() bool {
 	return len(q.verified) > 0 && q.entries < entriesMax && q.entryDue(0)
 }
 
-// entryDue reports whether the verified proofs and a number of unverified ones justify a log entry. Each entry costs every voter messages, a sync
+// entryDue reports whether enough proofs wait for a log entry: the verified ones, plus unverified. Each entry costs every voter messages, a sync
 // and a commit of its store. So while other entries are being committed, proofs wait until half of those on their way through this node are ready.
 // The caller must hold mu.
 func (q *Queue) entryDue(unverified int) bool {

@@ -100,7 +100,6 @@ func TestProofsWaitForOthers(t *testing.T) {
 	})
 }
 
-// If a submission needs several log entries, its proofs stay in order.
 // With distant voters, waiting for others adds less than half of a round trip on average, at any rate.
 func TestWaitingCostsLittleWithDistantVoters(t *testing.T) {
 	const roundTrip, count = 50 * time.Millisecond, 300
@@ -130,6 +129,7 @@ func TestWaitingCostsLittleWithDistantVoters(t *testing.T) {
 	}
 }
 
+// If a submission needs several log entries, its proofs stay in order.
 func TestSubmissionKeepsItsOrderAcrossEntries(t *testing.T) {
 	r := alone()
 	q := queueOver(r, Config{})

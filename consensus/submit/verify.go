@@ -54,13 +54,13 @@ func (q *Queue) verify(s *submission) {
 	q.startWorkers()
 }
 
-// batchDue reports whether the waiting proofs should be verified now. Proofs that would wait for a log entry anyway wait before they are verified,
-// which makes batches larger. The caller must hold mu.
+// batchDue reports whether the waiting proofs should be verified now. While no log entry is due, verifying them early gains nothing,
+// and waiting makes the batch larger. The caller must hold mu.
 func (q *Queue) batchDue() bool {
 	if q.closed || q.waiting >= batchProofsMax {
 		return q.waiting > 0
 	}
-	// A worker or a proposal that is under way changes what the next entry needs. Both ask again when they end.
+	// A busy worker or fillEntries may still change the answer of entryDue. Each of them calls batchDue again when it ends, and so does decided.
 	return q.waiting > 0 && q.busy == 0 && !q.proposing && q.entryDue(q.waiting)
 }
 
