@@ -47,7 +47,7 @@ func (n *Node) startGossip() (err error) {
 	r.Handle(gossip.Evidence, n.attestHandler(attest.KindEvidence))
 	n.gossip.patterns = patterns.New(patterns.Config{Gossip: r, Validate: n.validatePattern, Metrics: n.registry})
 	n.gossip.members, err = members.New(members.Config{Federation: doc.Name, Regions: len(doc.Regions), Host: n.host, Access: n.access, Gossip: r, Version: n.cfg.Version,
-		Entries: func() uint64 { return uint64(n.feed.Size()) }, Leading: n.leads, StateVersion: n.regionVersion, Verify: n.cfg.Memo.Verify, Metrics: n.registry, Logger: n.log}) //nolint:gosec // a size is never negative
+		Entries: func() uint64 { return uint64(n.feed.Size()) }, Leading: n.leads, StateVersion: n.versions.OfRegion, Verify: n.cfg.Memo.Verify, Metrics: n.registry, Logger: n.log}) //nolint:gosec // a size is never negative
 	if err != nil {
 		return err
 	}
@@ -59,6 +59,15 @@ func (n *Node) startGossip() (err error) {
 
 // CertificateCopies counts the copies of certificates that this node received by gossip.
 func (n *Node) CertificateCopies() gossip.Copies { return n.gossip.router.Certificates() }
+
+// regionVersions implements link.Versions.Regions.
+func (n *Node) regionVersions() map[string]int64 {
+	versions := map[string]int64{}
+	for _, r := range n.gossip.members.Regions() {
+		versions[r.Name] = r.StateVersion
+	}
+	return versions
+}
 
 func (n *Node) leads() bool {
 	r := n.region.Load()

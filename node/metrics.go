@@ -109,7 +109,7 @@ func (n *Node) gauges(s *instrument.Set) {
 			return measure(n.breakerCounts, func(c client.BreakerCounts) int64 { return int64([]int{c.Throttled, c.Muted, c.Probation}[i]) })()
 		})
 	s.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 { return float64(n.inForce().Version) })
-	version := func(of func(client.StateVersionStatus) int64) func() float64 { return measure(n.versionStatus, of) }
+	version := func(of func(client.StateVersionStatus) int64) func() float64 { return measure(n.versions.Status, of) }
 	s.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v client.StateVersionStatus) int64 { return v.InForce }))
 	s.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.", version(func(v client.StateVersionStatus) int64 { return v.Known }))
 	s.GaugeFunc("fsm_state_version_waits", "Nodes and regions that the next state version waits for, on the leader.",

@@ -75,7 +75,7 @@ type Node struct {
 	gossip       gossipState
 	attest       atomic.Pointer[drive.Driver] // nil on a member
 	certificates *certcache.Cache
-	versions     versions
+	versions     link.Versions
 	chooser      *choose.Driver
 	alarms       alarms
 
@@ -91,12 +91,14 @@ type Node struct {
 	ctx              context.Context // ends with Close
 	cancel           context.CancelFunc
 	workers          sync.WaitGroup
-	peersTask        periodic.Task // runs refreshPeers
-	waits            waitLog       // owned by peersTask
-	catchUpTask      periodic.Task // runs until the voter has caught up once
-	caughtUp         atomic.Bool   // the voter has applied everything that was committed before it started
-	certificatesTask periodic.Task // see startCertificatePoll
-	chooseTask       periodic.Task // runs pollChooser
+	peersTask        periodic.Task    // runs refreshPeers
+	waits            periodic.WaitLog // owned by peersTask
+	waitsChecked     time.Time        // owned by peersTask
+	catchUpTask      periodic.Task    // runs until the voter has caught up once
+	caughtUp         atomic.Bool      // the voter has applied everything that was committed before it started
+	certificatesTask periodic.Task    // see startCertificatePoll
+	versionsTask     periodic.Task    // runs versions.Poll
+	chooseTask       periodic.Task    // runs pollChooser
 	closers          closers
 
 	failOnce sync.Once
@@ -260,7 +262,7 @@ func (n *Node) connected(p peer.ID) bool {
 func (n *Node) Close() error {
 	n.cancel()
 	err := n.closers.close()
-	for _, task := range []*periodic.Task{&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versions.task, &n.chooseTask} {
+	for _, task := range []*periodic.Task{&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versionsTask, &n.chooseTask} {
 		task.Stop()
 	}
 	n.workers.Wait()

@@ -31,7 +31,7 @@ func (n *Node) pollChooser() time.Duration {
 func (n *Node) startReplica() error {
 	n.peersTask.Start(0, n.refreshPeers)
 	n.startCertificatePoll()
-	n.versions.task.Start(versionFirst, n.updateStateVersion)
+	n.versionsTask.Start(link.VersionsFirstPoll, n.versions.Poll)
 	n.chooseTask.Start(choose.IdleInterval, n.pollChooser)
 	if !n.home.Votes() {
 		return n.startMember()

@@ -24,9 +24,11 @@ import (
 func (n *Node) startServices() (err error) {
 	name := n.home.Identity.Region
 	n.asker = &link.Asker{Host: n.host, Region: name, OnStatus: n.onStatus}
-	n.voteCheck = &link.VoteCheck{Others: n.otherVoters, Recoveries: n.recoveries, Ask: n.asker.Status, Logger: n.log,
-		Name: func(p peer.ID) string { return n.names()[p.String()].Name }}
-	status, err := link.ServeStatus(n.host, n.access, link.StatusConfig{Version: n.cfg.Version, StateVersion: n.newestVersion(), Region: name, Raft: n.RaftStatus, Read: n.readStale, Wall: n.cfg.Env.Wall,
+	voterName := func(p peer.ID) string { return n.names()[p.String()].Name }
+	n.voteCheck = &link.VoteCheck{Others: n.otherVoters, Recoveries: n.recoveries, Ask: n.asker.Status, Name: voterName, Logger: n.log}
+	n.versions = link.Versions{Self: n.host.ID(), Region: name, Known: n.newestVersion(), Release: n.cfg.Version, State: n.state,
+		Raft: n.versionRaft, Document: n.Document, Regions: n.regionVersions, Name: voterName, Logger: n.log}
+	status, err := link.ServeStatus(n.host, n.access, link.StatusConfig{Version: n.cfg.Version, StateVersion: n.versions.Known, Region: name, Raft: n.RaftStatus, Read: n.readStale, Wall: n.cfg.Env.Wall,
 		Recoveries: n.recoveries, Acknowledged: n.acknowledged, Reach: n.reach})
 	if err != nil {
 		return err
@@ -102,6 +104,23 @@ func (n *Node) readRaft() read.Raft {
 	return nil
 }
 
+// versionRaft returns this node's Raft, or nil on a member.
+func (n *Node) versionRaft() link.VersionRaft {
+	if r := n.region.Load(); r != nil {
+		return r
+	}
+	return nil
+}
+
+// newestVersion returns the newest state version that this program knows.
+func (n *Node) newestVersion() int64 {
+	rules := n.cfg.Rules
+	if rules == nil {
+		rules = fsm.KnownRules()
+	}
+	return rules[len(rules)-1].Version
+}
+
 // canCatchUp implements read.Reader.CanCatchUp.
 func (n *Node) canCatchUp() error {
 	switch r := n.region.Load(); {
@@ -166,7 +185,7 @@ func (n *Node) recoveries() (times int64) {
 
 // onStatus is called with each status from another node of the region.
 func (n *Node) onStatus(from peer.ID, s *link.NodeStatus) {
-	n.versions.known.Store(from, s.StateVersion)
+	n.versions.Observe(from, s)
 	if n.region.Load() == nil {
 		return // a member learns of a recovery from the ledger
 	}

@@ -98,7 +98,7 @@ func (n *Node) Status() (*client.Status, error) {
 	}
 	s.Regions = n.regionStatus()
 	var err1, err2 error
-	s.StateVersion, err1 = n.versionStatus()
+	s.StateVersion, err1 = n.versions.Status()
 	s.Breakers, err2 = n.breakerCounts()
 	return s, errors.Join(err1, err2, n.ledgerStatus(&s.Ledger), n.attestationStatus(s))
 }

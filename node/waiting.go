@@ -11,49 +11,15 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-const (
-	waitCheckEvery = 2 * time.Second
-	waitLogAfter   = 5 * time.Second // longer than an election
-	waitReminder   = 10 * time.Minute
-)
+const waitCheckEvery = 2 * time.Second
 
-// waitLog limits how often the log says why a node cannot serve.
-type waitLog struct {
-	checked  time.Time
-	began    time.Time // start of the last wait
-	reason   string    // current reason, or ""
-	since    time.Time // since when the reason is the same
-	loggedAt time.Time // when this reason was last logged, or zero
-	logged   bool      // this wait was logged at least once
-}
-
-// update records why the node cannot serve, or "". It reports whether to log that, and whether a logged wait has just ended.
-func (w *waitLog) update(now time.Time, about string) (due, over bool) {
-	if about == "" {
-		over = w.logged
-		*w = waitLog{checked: w.checked, began: w.began}
-		return false, over
-	}
-	if w.reason == "" {
-		w.began = now
-	}
-	if about != w.reason {
-		w.reason, w.since, w.loggedAt = about, now, time.Time{}
-	}
-	if now.Sub(w.since) < waitLogAfter || now.Sub(w.loggedAt) < waitReminder {
-		return false, false
-	}
-	w.loggedAt, w.logged = now, true
-	return true, false
-}
-
-// logWaiting logs why this node cannot serve if that lasts, when the reason changes, and every waitReminder.
+// logWaiting logs why this node cannot serve if that lasts, when the reason changes, and as a reminder.
 func (n *Node) logWaiting() {
 	now, w := time.Now(), &n.waits
-	if now.Sub(w.checked) < waitCheckEvery {
+	if now.Sub(n.waitsChecked) < waitCheckEvery {
 		return
 	}
-	w.checked = now
+	n.waitsChecked = now
 	reason := n.NotReady()
 	about, _, _ := strings.Cut(reason, missingVotersPrefix) // the text about missing voters changes with every attempt
 	if reason != "" {
@@ -61,11 +27,11 @@ func (n *Node) logWaiting() {
 			about += string(id)
 		}
 	}
-	switch due, over := w.update(now, about); {
+	switch due, over := w.Update(now, about); {
 	case due:
 		n.log.Warn("this node cannot serve yet", "reason", reason)
 	case over:
-		n.log.Info("this node can serve", "after", now.Sub(w.began).Round(time.Second))
+		n.log.Info("this node can serve", "after", now.Sub(w.Began).Round(time.Second))
 	}
 }
 

@@ -5,6 +5,7 @@
 //     which seal a majority agrees.
 //   - [VoteCheck] stops a voter whose disk is an old copy, or whose region was recovered without it.
 //   - [Voters] changes Raft's configuration to the voters that the operators named in the ledger.
+//   - [Versions] activates the next state version when enough nodes and regions know it.
 //   - [KeySender] and [ServeKeys] transfer the region's keys to a new voter, and to nobody else.
 //
 // Every queue, table, message and wait has a limit. Close ends all goroutines and waits for them.

@@ -117,3 +117,11 @@ type Pattern struct {
 	Impact       float64 `json:"impact"`      // potential·ln(1 + observations)
 	Elevated     string  `json:"elevated_at"` // timestamp of the envelope
 }
+
+// StateVersionStatus says which state version the region uses, and why the next one is not in force yet.
+type StateVersionStatus struct {
+	InForce  int64    `json:"in_force"`            // 0 before the first entry
+	Known    int64    `json:"known"`               // newest version that this node's program knows
+	Newer    int64    `json:"newer,omitempty"`     // version that other nodes of the region know and this one does not; this node stops when it comes into force
+	WaitsFor []string `json:"waits_for,omitempty"` // on the leader: nodes and regions that do not know the next version
+}
