@@ -17,7 +17,6 @@ import (
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -66,7 +65,8 @@ func (n *Node) startCopies() {
 	if len(regions) == 0 {
 		return
 	}
-	copies := follow.NewCopies(follow.CopiesConfig{Host: n.host, Regions: regions, Open: n.openCopy, Discard: func(region string) error { return n.cfg.Env.RemoveStore(n.copyFolder(region)) }, Keep: n.keepCopy, Pause: n.pauseCopy, Peers: n.copyPeers,
+	copies := follow.NewCopies(follow.CopiesConfig{Host: n.host, Regions: regions, Open: n.openCopy, Discard: func(region string) error { return n.cfg.Env.RemoveStore(n.copyFolder(region)) },
+		Keep: n.keepCopy, Pause: n.pauseCopy, Peers: n.peers.Foreign, Connected: n.connected, Own: n.state,
 		OnExecuted: n.onCopySealed, OnRefused: n.onCopyRefused, OnOpened: func(region string) { n.onCopySealed(region, nil) }, Standby: n.isStandby(), LocalVoters: n.votersLeaderFirst, Certified: n.certificates.Size,
 		Wall: n.cfg.Env.Wall, OpenEntries: n.cfg.Memo.OpenEntries, Metrics: n.registry, Logger: n.log})
 	n.copies.Store(copies)
@@ -78,31 +78,6 @@ func (n *Node) copySource(region string) (follow.Source, bool) {
 		return c.Source(region)
 	}
 	return follow.Source{}, false
-}
-
-// copyPeers returns the peers from which a copy gets a region's entries: the known voters of that region. Only its
-// ledger names later voters. If the copy lacks voted or certified entries and none of the known voters is connected,
-// it also asks the other voters of this node's region, which have copies too.
-func (n *Node) copyPeers(region string) []peer.ID {
-	ids := n.peers.Foreign(region)
-	if slices.ContainsFunc(ids, n.connected) {
-		return ids
-	}
-	has, wanted := int64(0), n.certificates.Size(region)
-	if c := n.copyOf(region); c != nil {
-		has = c.Status().Size
-	}
-	_ = n.Read(func(own *fsm.View) error { // without a lock, the certified size decides
-		lock, err := own.Lock(region)
-		if err == nil {
-			wanted = max(wanted, lock.Last.Size)
-		}
-		return err
-	})
-	if has >= wanted {
-		return ids
-	}
-	return append(slices.Clip(ids), n.votersLeaderFirst()...)
 }
 
 // votersLeaderFirst returns the other voters of this region, the leader first.
@@ -187,81 +162,23 @@ func copyOpenError(err error) error {
 	return fmt.Errorf("%w: %w", follow.ErrCopyUnusable, err)
 }
 
-// keepCopy implements follow.CopiesConfig.Keep. It compares the copy with the newest known certificate or, if the
-// copy is shorter, with the last vote of this region that the copy reaches.
-func (n *Node) keepCopy(region string, v *fsm.View) (keep int64, err error) {
-	size, err := v.Ledger().Size()
-	if err != nil {
-		return 0, err
-	}
-	held := func(c *checkpoint.Checkpoint) (int64, error) {
-		root, err := v.Ledger().Root(c.Size)
-		if root != c.Root {
-			return 0, err
-		}
-		return c.Size, err
-	}
-	if c := n.certificates.Checkpoint(region); c != nil && c.Size <= size {
-		return held(c)
-	}
-	err = attestViews{n}.Own(func(own *fsm.View) error {
-		lock, err := own.Lock(region)
-		if errors.Is(err, fsm.ErrNotFound) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		for _, note := range slices.Backward(lock.Notes) {
-			c, err := fsm.UnverifiedCheckpoint(note)
-			if err != nil {
-				return err
-			}
-			if c.Size <= size {
-				keep, err = held(c)
-				return err
-			}
-		}
-		return nil
-	})
-	return keep, err
+// keepCopy implements follow.CopiesConfig.Keep.
+func (n *Node) keepCopy(region string, v *fsm.View) (int64, error) {
+	return follow.EntriesToKeep(region, v, n.certificates.Checkpoint(region), attestViews{n}.Own)
 }
 
-// pauseCopy implements follow.CopiesConfig.Pause. It pauses the copy of a region with evidence against it, and a copy that is larger than
-// the free space that is left. So a region that records without end cannot stop this region or the other copies.
+// pauseCopy implements follow.CopiesConfig.Pause.
 func (n *Node) pauseCopy(region string) string {
-	if lied, err := fsm.Query(n.state, func(v *fsm.View) (bool, error) { return v.HasEvidence(region) }); lied && err == nil {
-		return "there is evidence against that region: it signed two statements that contradict each other"
-	}
-	free, err := n.freeSpace()
-	if err != nil {
-		return "" // the disk monitor reports this
-	}
-	if used := folderBytes(n.copyFolder(region)); used > free.Bytes {
-		return fmt.Sprintf("its copy takes %d MiB, and %d MiB are free on this disk: make room", used>>20, free.Bytes>>20)
-	}
-	return ""
+	return follow.PauseReason(region, n.copyFolder(region), n.state, n.freeBytes)
 }
 
-func (n *Node) freeSpace() (region.Space, error) {
-	if n.cfg.Raft.FreeSpace != nil {
-		return n.cfg.Raft.FreeSpace(n.home.Dir)
+func (n *Node) freeBytes() (int64, error) {
+	measure := n.cfg.Raft.FreeSpace
+	if measure == nil {
+		measure = region.FreeSpace
 	}
-	return region.FreeSpace(n.home.Dir)
-}
-
-// folderBytes returns the size of the files in a folder. It ignores files that are removed meanwhile.
-func folderBytes(dir string) (total int64) {
-	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return nil //nolint:nilerr // it was removed
-		}
-		if info, err := d.Info(); err == nil {
-			total += info.Size()
-		}
-		return nil
-	})
-	return total
+	free, err := measure(n.home.Dir)
+	return free.Bytes, err
 }
 
 func (n *Node) foreignVoters() map[peer.ID]p2p.ForeignVoter {

@@ -6,22 +6,16 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/client"
-	"github.com/bizra/bizra/consensus/certcache"
 	"github.com/bizra/bizra/consensus/follow"
-	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
-	"github.com/bizra/bizra/internal/testregion"
-	"github.com/bizra/bizra/p2p"
 )
 
 func startNode(t *testing.T, dir string, join ...string) *Node {
@@ -135,80 +129,4 @@ func TestACopyIsBuiltAnewFromFellows(t *testing.T) {
 	closeNode(t, last)
 	closeNode(t, nodes[4])
 	closeNode(t, nodes[3])
-}
-
-// TestACopyThatLagsIsKept: the copy does not have the region's last vote yet. It has earlier votes, perhaps as its last entry.
-func TestACopyThatLagsIsKept(t *testing.T) {
-	fed := testfed.New(2, 1)
-	a, b := testregion.New(t, fed, "a"), testregion.New(t, fed, "b")
-	vote := func(s *fsm.Seal, from int64) {
-		t.Helper()
-		note, err := checkpoint.Sign(s.Checkpoint(), fed.LogKeys["b"])
-		if err != nil {
-			t.Fatal(err)
-		}
-		proof, err := b.View().Ledger().ConsistencyProof(from, s.Size)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if res := a.Apply(fsm.EncodeVote("b", 1, note, proof)).Attested; !res.Accepted() {
-			t.Fatalf("%+v", res)
-		}
-	}
-	n := nodeOf(t, a)
-	first := b.Seal()
-	lags := b.View()
-	if keep, err := n.keepCopy("b", lags); err != nil || keep != 0 {
-		t.Errorf("nothing was voted for: kept %v, %v", keep, err)
-	}
-	vote(first, 0)
-	b.Session("alice", "s1")
-	last := b.Seal()
-	vote(last, first.Size)
-	for _, c := range []struct {
-		name string
-		v    *fsm.View
-		want int64
-	}{{"up to date", b.View(), last.Size}, {"behind", lags, first.Size}} {
-		if keep, err := n.keepCopy("b", c.v); err != nil || keep != c.want {
-			t.Errorf("a copy that is %s: kept %v, %v", c.name, keep, err)
-		}
-	}
-	other := testregion.New(t, fed, "b")
-	other.Session("bob", "s2")
-	if keep, err := n.keepCopy("b", other.View()); err != nil || keep != 0 {
-		t.Errorf("another ledger, as long as what was voted for: kept %v, %v", keep, err)
-	}
-}
-
-// TestACopyLeavesRoom checks when the ledger of another region is no longer copied.
-func TestACopyLeavesRoom(t *testing.T) {
-	free := int64(200)
-	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-	err := access.SetDocument(testfed.New(2, 1).Document)
-	if err != nil {
-		t.Fatal(err)
-	}
-	n := &Node{home: &Home{Dir: t.TempDir()}, access: access, certificates: certcache.New(), state: &state{}}
-	n.cfg.Raft.FreeSpace = func(string) (region.Space, error) { return region.Space{Bytes: free}, nil }
-	for region, bytes := range map[string]int{"large": 150, "small": 50} {
-		if err := errors.Join(os.MkdirAll(n.copyFolder(region), 0o700), os.WriteFile(filepath.Join(n.copyFolder(region), "1"), make([]byte, bytes), 0o600)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	stopped := func() (regions []string) {
-		for _, region := range []string{"large", "small"} {
-			if n.pauseCopy(region) != "" {
-				regions = append(regions, region)
-			}
-		}
-		return regions
-	}
-	if got := stopped(); got != nil {
-		t.Errorf("with enough room, the copies of %v stop", got)
-	}
-	free = 100
-	if got := stopped(); !slices.Equal(got, []string{"large"}) {
-		t.Errorf("the copies of %v stop, want that of the region that takes too much", got)
-	}
 }

@@ -72,15 +72,18 @@ type CopiesConfig struct {
 	// Discard removes the data that Open opened. The copy is closed.
 	Discard func(region string) error
 	// Keep returns how many entries of a copy were voted for or certified. It is called if the region has another ledger now. If the region no
-	// longer has these entries, the copy is kept, because it may be the last one.
+	// longer has these entries, the copy is kept, because it may be the last one. See [EntriesToKeep].
 	Keep func(region string, v *fsm.View) (size int64, err error)
-	// Peers returns the nodes that have a region's ledger; see [Config.Peers].
-	Peers func(region string) []peer.ID
+	// Peers returns the known voters of a region; see [Config.Peers]. If none is connected, a copy that is behind asks LocalVoters too.
+	Peers     func(region string) []peer.ID
+	Connected func(peer.ID) bool
+	// Own is the state of this node's region. It has the region's votes.
+	Own fsm.ViewOpener
 	// OnExecuted and OnRefused do the same as in [Config], for all copies. They are called concurrently for different regions. A copy
 	// that is built again reports its seals again.
 	OnExecuted func(region string, seal *fsm.Seal)
 	OnRefused  func(*Refused)
-	// Pause returns why the copy of a region may not grow now, or "". It is called every few seconds.
+	// Pause returns why the copy of a region may not grow now, or "". It is called every few seconds. See [PauseReason].
 	Pause func(region string) (why string)
 	// OnOpened is called when a copy can be read that contains a seal.
 	OnOpened func(region string)

@@ -75,9 +75,15 @@ func (d *disks) set(change func()) {
 	change()
 }
 
+// noState is the state of a node while a snapshot is installed.
+type noState struct{}
+
+func (noState) View() (*fsm.View, error) { return nil, fsm.ErrNoState }
+
 // copiesConfig returns a configuration that lacks only the regions, their stores and their peers.
 func copiesConfig(h host.Host) CopiesConfig {
 	return CopiesConfig{Host: h, Keep: func(string, *fsm.View) (int64, error) { return 0, nil }, OnExecuted: func(string, *fsm.Seal) {}, OnRefused: func(*Refused) {},
+		Connected: func(peer.ID) bool { return true }, Own: noState{}, Certified: func(string) int64 { return 0 },
 		Pause: func(string) string { return "" }, OnOpened: func(string) {}, Wall: time.Now, OpenEntries: ParseEntries, Logger: quiet()}
 }
 

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/sumdb/tlog"
 
@@ -195,7 +194,7 @@ func (c *Copy) follow(ctx context.Context) (moved bool, err error) {
 func (c *Copy) followerConfig(replica CopyReplica) Config {
 	cfg := &c.set.cfg
 	return Config{Host: cfg.Host, Region: c.region, Replica: replicaInTurn{replica, c.set.turns}, Foreign: true,
-		Peers:      func() []peer.ID { return cfg.Peers(c.region) },
+		Peers:      c.peers,
 		OnAdvance:  func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
 		OnExecuted: c.executed,
 		avoidFor:   cfg.avoidFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(cfg.OpenEntries), Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open}

@@ -1,0 +1,86 @@
+package follow
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/internal/testregion"
+)
+
+// TestACopyThatLagsIsKept: the copy does not have the region's last vote yet. It has earlier votes, perhaps as its last entry.
+func TestACopyThatLagsIsKept(t *testing.T) {
+	fed := testfed.New(2, 1)
+	a, b := testregion.New(t, fed, "a"), testregion.New(t, fed, "b")
+	vote := func(s *fsm.Seal, from int64) {
+		t.Helper()
+		note, err := checkpoint.Sign(s.Checkpoint(), fed.LogKeys["b"])
+		if err != nil {
+			t.Fatal(err)
+		}
+		proof, err := b.View().Ledger().ConsistencyProof(from, s.Size)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if res := a.Apply(fsm.EncodeVote("b", 1, note, proof)).Attested; !res.Accepted() {
+			t.Fatalf("%+v", res)
+		}
+	}
+	toKeep := func(v *fsm.View) (int64, error) {
+		return EntriesToKeep("b", v, nil, func(read func(*fsm.View) error) error { return fsm.WithView(a.Machine, read) })
+	}
+	first := b.Seal()
+	lags := b.View()
+	if keep, err := toKeep(lags); err != nil || keep != 0 {
+		t.Errorf("nothing was voted for: kept %v, %v", keep, err)
+	}
+	vote(first, 0)
+	b.Session("alice", "s1")
+	last := b.Seal()
+	vote(last, first.Size)
+	for _, c := range []struct {
+		name string
+		v    *fsm.View
+		want int64
+	}{{"up to date", b.View(), last.Size}, {"behind", lags, first.Size}} {
+		if keep, err := toKeep(c.v); err != nil || keep != c.want {
+			t.Errorf("a copy that is %s: kept %v, %v", c.name, keep, err)
+		}
+	}
+	other := testregion.New(t, fed, "b")
+	other.Session("bob", "s2")
+	if keep, err := toKeep(other.View()); err != nil || keep != 0 {
+		t.Errorf("another ledger, as long as what was voted for: kept %v, %v", keep, err)
+	}
+}
+
+// TestACopyLeavesRoom checks when the ledger of another region is no longer copied.
+func TestACopyLeavesRoom(t *testing.T) {
+	free := int64(200)
+	dir := t.TempDir()
+	for region, bytes := range map[string]int{"large": 150, "small": 50} {
+		if err := errors.Join(os.MkdirAll(filepath.Join(dir, region), 0o700), os.WriteFile(filepath.Join(dir, region, "1"), make([]byte, bytes), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	stopped := func() (regions []string) {
+		for _, region := range []string{"large", "small"} {
+			if PauseReason(region, filepath.Join(dir, region), noState{}, func() (int64, error) { return free, nil }) != "" {
+				regions = append(regions, region)
+			}
+		}
+		return regions
+	}
+	if got := stopped(); got != nil {
+		t.Errorf("with enough room, the copies of %v stop", got)
+	}
+	free = 100
+	if got := stopped(); !slices.Equal(got, []string{"large"}) {
+		t.Errorf("the copies of %v stop, want that of the region that takes too much", got)
+	}
+}
