@@ -7,12 +7,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/gossip/patterns"
-	"github.com/bizra/bizra/pci"
 )
 
 const (
@@ -20,20 +17,16 @@ const (
 	announceFor = 30 * time.Second
 	// evidenceFor is longer, because a region that misses evidence continues to vote for the liar.
 	evidenceFor = 10 * time.Minute
-	patternFor  = 10 * time.Minute
-	sharingMax  = 256 // committed patterns that are shared at the same time
 )
 
 type gossipState struct {
 	router   *gossip.Router
 	members  *members.Service
 	patterns *patterns.Store
-	sharing  chan struct{} // one slot for each committed pattern that is being shared
 }
 
 func (n *Node) startGossip() (err error) {
 	doc := n.Document()
-	n.gossip.sharing = make(chan struct{}, sharingMax)
 	n.gossip.router, err = gossip.New(n.host, n.access, gossip.Config{Federation: doc.Name, Regions: len(doc.Regions), Voter: n.home.Votes(),
 		Share: n.cfg.Memo.Share, Metrics: n.registry, Logger: n.log})
 	if err != nil {
@@ -45,7 +38,8 @@ func (n *Node) startGossip() (err error) {
 	r.Handle(gossip.Votes, n.attestHandler(attest.KindCosignature, attest.KindRefusal))
 	r.Handle(gossip.Certificates, n.attestHandler(attest.KindCertificate))
 	r.Handle(gossip.Evidence, n.attestHandler(attest.KindEvidence))
-	n.gossip.patterns = patterns.New(patterns.Config{Gossip: r, Validate: n.validatePattern, Metrics: n.registry})
+	n.gossip.patterns = patterns.New(patterns.Config{Gossip: r, Validate: patterns.Registered(n.Document, n.readLedger),
+		State: n.state, Leading: n.leads, Go: n.workers.Go, Metrics: n.registry, Logger: n.log})
 	n.gossip.members, err = members.New(members.Config{Federation: doc.Name, Regions: len(doc.Regions), Host: n.host, Access: n.access, Gossip: r, Version: n.cfg.Version,
 		Entries: func() uint64 { return uint64(n.feed.Size()) }, Leading: n.leads, StateVersion: n.versions.OfRegion, Verify: n.cfg.Memo.Verify, Metrics: n.registry, Logger: n.log}) //nolint:gosec // a size is never negative
 	if err != nil {
@@ -118,66 +112,4 @@ func (n *Node) publish(t attest.Topic, data []byte) error {
 		until = time.Now().Add(evidenceFor)
 	}
 	return n.gossip.router.Announce(gossip.Topic{Kind: kinds[t.Name], Region: t.Region}, data, until)
-}
-
-// validatePattern decides whether to keep a pattern. It checks that the agent is registered if this node has the ledger
-// of the agent's region. Otherwise the valid signature is enough.
-func (n *Node) validatePattern(_ context.Context, env *pci.Envelope, p *pattern.Pattern) gossip.Validation {
-	if _, ok := n.access.Document().Region(p.Region); !ok {
-		return gossip.Validation{Result: gossip.Ignore, Why: "the federation document has no such region"}
-	}
-	result := gossip.Validation{Result: gossip.Accept, Origin: p.Region}
-	look := func(v *fsm.View) error {
-		a, err := v.Agent(env.Sender.AgentID)
-		if err != nil || a.PublicKey != env.Sender.PublicKey || a.RevokedMillis != 0 {
-			result = gossip.Validation{Result: gossip.Ignore, Why: "the agent is not registered there, as far as this node knows"}
-		}
-		return nil
-	}
-	_ = n.readLedger(p.Region, look) // without the ledger, the signature is enough
-	return result
-}
-
-// sharePattern sends a committed pattern of this region to all nodes if this node leads. On other nodes it only stores it.
-func (n *Node) sharePattern(index int64) error {
-	e, err := fsm.Query(n.state, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(index) })
-	if err != nil {
-		return err
-	}
-	if n.leads() {
-		return n.gossip.patterns.Share(e.Envelope, time.Now().Add(patternFor))
-	}
-	_, err = n.gossip.patterns.Add(e.Envelope)
-	return err
-}
-
-// shareLater shares a committed pattern. If too many are being shared, the pattern is only in the ledger.
-func (n *Node) shareLater(index int64) {
-	select {
-	case n.gossip.sharing <- struct{}{}:
-	default:
-		return
-	}
-	n.workers.Go(func() {
-		defer func() { <-n.gossip.sharing }()
-		if err := n.sharePattern(index); err != nil && n.ctx.Err() == nil {
-			n.log.Warn("a pattern was not shared", "entry", index, "error", err)
-		}
-	})
-}
-
-// queuePattern shares an entry of a member's ledger if it is a pattern.
-func (n *Node) queuePattern(e *fsm.Entry) {
-	if e.Envelope != nil && e.Envelope.Payload.Action == pattern.Action && e.Outcome.Code == pci.Success {
-		n.shareLater(e.Index)
-	}
-}
-
-// queuePatterns shares the patterns among the results of a voter.
-func (n *Node) queuePatterns(res *fsm.Result) {
-	for i := range res.Receipts {
-		if r := &res.Receipts[i]; r.Action == pattern.Action && r.Accepted() && !r.Repeated {
-			n.shareLater(r.Index)
-		}
-	}
 }

@@ -136,7 +136,7 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	if d := n.attest.Load(); d != nil {
 		d.Applied(res)
 	}
-	n.queuePatterns(res)
+	n.gossip.patterns.ShareResult(n.ctx, res)
 	if v := n.voters.Load(); v != nil {
 		if res.VotersChanged {
 			v.Changed()

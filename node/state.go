@@ -199,8 +199,7 @@ func (m sharedMember) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error {
 		return err
 	}
 	m.shared.reportDocument()
-	for _, e := range parsed {
-		m.shared.owner.node.queuePattern(e)
-	}
+	n := m.shared.owner.node
+	n.gossip.patterns.ShareEntries(n.ctx, parsed)
 	return nil
 }

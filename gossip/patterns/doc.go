@@ -1,10 +1,10 @@
 // Package patterns keeps the patterns with the greatest impact from all regions.
 //
 // An agent elevates a pattern (package fsm/pattern) in a signed envelope. Once its region has committed the envelope, the
-// region's leader shares it with every node ([Store.Share]). A node keeps it while its impact is among the [Max] greatest. An
+// region's leader shares it with every node ([Store.ShareResult]). A node keeps it while its impact is among the [Max] greatest. An
 // agent's later pattern replaces its earlier one with the same name. One agent can hold at most [PerAgentMax] places.
 //
 // The store is a view for people and agents. It is in memory and may lack patterns, because gossip may lose them; the ledgers
 // are the record. Belief, entropy and observations are the agent's claims. The store checks the agent's signature, and
-// [Config.Validate] whether the agent is registered.
+// [Registered] whether the agent is registered.
 package patterns

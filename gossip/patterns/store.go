@@ -7,12 +7,14 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
@@ -36,13 +38,20 @@ type Gossip interface {
 	Announce(t gossip.Topic, payload []byte, until time.Time) error
 }
 
+// Validator decides whether a pattern with a valid signature may be kept and relayed. It must return quickly.
+type Validator func(ctx context.Context, env *pci.Envelope, p *pattern.Pattern) gossip.Validation
+
 // Config configures a [Store].
 type Config struct {
-	Gossip Gossip // required
-	// Validate decides whether a pattern with a valid signature may be kept and relayed: is the region in the federation
-	// document, and the agent registered there? It must return quickly. Required.
-	Validate func(ctx context.Context, env *pci.Envelope, p *pattern.Pattern) gossip.Validation
+	Gossip   Gossip                // required
+	Validate Validator             // required; see [Registered]
 	Metrics  prometheus.Registerer // nil: no metrics
+
+	// [Store.ShareResult] and [Store.ShareEntries] need the fields below.
+	State   fsm.ViewOpener // of this node's region
+	Leading func() bool
+	Go      func(func()) // starts a goroutine that the caller waits for when it closes
+	Logger  *slog.Logger
 }
 
 type storedPattern struct {
@@ -62,6 +71,7 @@ type Store struct {
 	cfg              Config
 	max, perAgentMax int
 	evicted          prometheus.Counter
+	sharing          chan struct{} // one slot for each committed pattern that is being shared
 
 	mu      sync.RWMutex
 	ordered []*storedPattern // by compare
@@ -69,7 +79,7 @@ type Store struct {
 
 // New creates an empty store and registers its handler with the router. Call it before the router starts.
 func New(cfg Config) *Store {
-	s := &Store{cfg: cfg, max: Max, perAgentMax: PerAgentMax}
+	s := &Store{cfg: cfg, max: Max, perAgentMax: PerAgentMax, sharing: make(chan struct{}, sharingMax)}
 	m := instrument.New(cfg.Metrics, "bizra_gossip", nil)
 	s.evicted = m.Counter("patterns_not_kept_total", "Patterns that were not stored, or removed, because others have more impact or are newer.")
 	m.GaugeFunc("patterns", "Patterns in the store.", func() float64 { return float64(s.Len()) })

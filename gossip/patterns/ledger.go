@@ -1,0 +1,83 @@
+package patterns
+
+import (
+	"context"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/gossip"
+	"github.com/bizra/bizra/pci"
+)
+
+const (
+	announceFor = 10 * time.Minute // how long a pattern is sent to peers that connect later
+	sharingMax  = 256              // committed patterns that are shared at the same time
+)
+
+// Registered returns a [Validator] that checks that the agent is registered, if read finds the ledger of the agent's region. Otherwise the
+// valid signature is enough.
+func Registered(document func() *federation.Document, read func(region string, fn func(*fsm.View) error) error) Validator {
+	return func(_ context.Context, env *pci.Envelope, p *pattern.Pattern) gossip.Validation {
+		if _, ok := document().Region(p.Region); !ok {
+			return gossip.Validation{Result: gossip.Ignore, Why: "the federation document has no such region"}
+		}
+		result := gossip.Validation{Result: gossip.Accept, Origin: p.Region}
+		look := func(v *fsm.View) error {
+			a, err := v.Agent(env.Sender.AgentID)
+			if err != nil || a.PublicKey != env.Sender.PublicKey || a.RevokedMillis != 0 {
+				result = gossip.Validation{Result: gossip.Ignore, Why: "the agent is not registered there, as far as this node knows"}
+			}
+			return nil
+		}
+		_ = read(p.Region, look) // without the ledger, the signature is enough
+		return result
+	}
+}
+
+// ShareResult shares the patterns that a voter has just applied. It does not block.
+func (s *Store) ShareResult(ctx context.Context, res *fsm.Result) {
+	for i := range res.Receipts {
+		if r := &res.Receipts[i]; r.Action == pattern.Action && r.Accepted() && !r.Repeated {
+			s.shareLater(ctx, r.Index)
+		}
+	}
+}
+
+// ShareEntries shares the patterns that a member has just applied. It does not block.
+func (s *Store) ShareEntries(ctx context.Context, entries []*fsm.Entry) {
+	for _, e := range entries {
+		if e.Envelope != nil && e.Envelope.Payload.Action == pattern.Action && e.Outcome.Code == pci.Success {
+			s.shareLater(ctx, e.Index)
+		}
+	}
+}
+
+// shareLater shares a committed pattern. If too many are being shared, the pattern is only in the ledger.
+func (s *Store) shareLater(ctx context.Context, index int64) {
+	select {
+	case s.sharing <- struct{}{}:
+	default:
+		return
+	}
+	s.cfg.Go(func() {
+		defer func() { <-s.sharing }()
+		if err := s.shareEntry(index); err != nil && ctx.Err() == nil {
+			s.cfg.Logger.Warn("a pattern was not shared", "entry", index, "error", err)
+		}
+	})
+}
+
+// shareEntry sends a committed pattern of this region to all nodes if this node leads. On other nodes it only stores it.
+func (s *Store) shareEntry(index int64) error {
+	e, err := fsm.Query(s.cfg.State, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(index) })
+	if err != nil {
+		return err
+	}
+	if s.cfg.Leading() {
+		return s.Share(e.Envelope, time.Now().Add(announceFor))
+	}
+	_, err = s.Add(e.Envelope)
+	return err
+}

@@ -1,0 +1,85 @@
+package patterns
+
+import (
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/gossip"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/internal/testnet"
+	"github.com/bizra/bizra/internal/testregion"
+	"github.com/bizra/bizra/pci"
+)
+
+func TestRegistered(t *testing.T) {
+	a := testregion.New(t, testfed.New(2, 1, testfed.Open), "a")
+	alice, _ := a.Session("alice", "s1")
+	stranger := a.Fed.Agent("stranger", alice.NowMillis)
+	validate := Registered(a.Document, func(region string, fn func(*fsm.View) error) error {
+		if region != "a" {
+			return fsm.ErrNoState
+		}
+		return fsm.WithView(a.Machine, fn)
+	})
+	for name, c := range map[string]struct {
+		agent  *testfed.Sender
+		region string
+		want   gossip.Result
+	}{
+		"a registered agent":         {alice, "a", gossip.Accept},
+		"an unknown agent":           {stranger, "a", gossip.Ignore},
+		"a region without a ledger":  {stranger, "b", gossip.Accept},
+		"a region that is not known": {alice, "z", gossip.Ignore},
+	} {
+		p := pattern.Pattern{Region: c.region, Name: "p"}
+		if got := validate(t.Context(), c.agent.Sign(pattern.Action, p.Data(), ""), &p); got.Result != c.want {
+			t.Errorf("%s: %v (%s), want %v", name, got.Result, got.Why, c.want)
+		}
+	}
+}
+
+// counting is a router that counts announcements.
+type counting struct {
+	silent
+	announced int
+}
+
+func (c *counting) Announce(gossip.Topic, []byte, time.Time) error {
+	c.announced++
+	return nil
+}
+
+func TestCommittedPatternsAreShared(t *testing.T) {
+	a := testregion.New(t, testfed.New(1, 1, testfed.Open), "a")
+	alice, opened := a.Session("alice", "s1")
+	p := pattern.Pattern{Region: "a", Name: "p", Statement: "it is so", Belief: 0.5, Potential: 0.5, Observations: 10}
+	env := alice.Sign(pattern.Action, p.Data(), "")
+	receipt := a.Accept(env)
+	repeated, refused := receipt, receipt
+	repeated.Repeated, refused.Code = true, pci.Success+1
+	entry, err := a.View().Entry(receipt.Index)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		leading           bool
+		receipts          []fsm.Receipt
+		entries           []*fsm.Entry
+		stored, announced int
+	}{
+		"the leader":     {leading: true, receipts: []fsm.Receipt{receipt}, stored: 1, announced: 1},
+		"another voter":  {receipts: []fsm.Receipt{receipt}, stored: 1},
+		"a member":       {entries: []*fsm.Entry{entry}, stored: 1},
+		"no new pattern": {leading: true, receipts: []fsm.Receipt{opened, repeated, refused}},
+	} {
+		g := &counting{}
+		s := New(Config{Gossip: g, Validate: accept, State: a.Machine, Leading: func() bool { return c.leading }, Go: func(f func()) { f() }, Logger: testnet.Quiet()})
+		s.ShareResult(t.Context(), &fsm.Result{Receipts: c.receipts})
+		s.ShareEntries(t.Context(), c.entries)
+		if s.Len() != c.stored || g.announced != c.announced {
+			t.Errorf("%s: %d stored and %d announced, want %d and %d", name, s.Len(), g.announced, c.stored, c.announced)
+		}
+	}
+}
