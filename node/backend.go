@@ -114,12 +114,12 @@ func (b backend) Texts(first, last, bytesMax int64) ([]textstore.Record, int64, 
 }
 
 func (b backend) ProveSession(id string) (*fsm.SessionProof, error) {
-	o, err := b.n.state.acquire()
+	m, release, err := b.n.state.Acquire()
 	if err != nil {
 		return nil, apiError(err)
 	}
-	defer o.views.Done()
-	return o.machine.ProveCertified(id)
+	defer release()
+	return m.ProveCertified(id)
 }
 
 func (b backend) Document(digest [32]byte) ([]byte, error) {

@@ -8,6 +8,7 @@
 // [Node.Failed].
 //
 // The package has the configuration, the home, and the adapters between the parts: the API's backend, status and
-// metrics. The packages that it assembles decide what a proof may do, which peers may call, and what counts as a vote.
+// metrics. The packages that it assembles decide what a proof may do, which peers may call, what counts as a vote, when
+// the next state version comes into force, when a copy pauses, and which patterns are shared.
 // Package node/offline works on the home of a node that is not running.
 package node

@@ -3,45 +3,39 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
-	"sync"
 	"time"
 
 	"github.com/bizra/bizra/consensus/member"
+	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 )
 
-// viewCloseTimeout is how long closing the state waits for active reads.
-const viewCloseTimeout = 30 * time.Second
-
 // StateMemTableBytes is the size of a memtable of the region's own state. A busy region fills 16 MiB in a second, and
 // most of these records are overwritten or deleted within seconds. Copies of other regions have smaller memtables.
 const StateMemTableBytes = 64 << 20
 
-// state holds the current state machine. Raft replaces it with a snapshot; the old store stays open until its views are closed.
+// state opens the node's state machine and has the current one.
 type state struct {
-	node    *Node
-	mu      sync.Mutex
-	current *sharedMachine // nil while there is none
+	read.Current[readableMachine]
+	node *Node
 }
 
-// sharedMachine is a state machine with its store. It counts its views.
+// sharedMachine is a state machine that others read through [state]. It reports new documents to the node.
 type sharedMachine struct {
 	region.StateMachine // nil on a member
 	machine             readableMachine
 	owner               *state
+	close               func() error         // waits for active reads
 	reported            *federation.Document // the last document passed to adoptDocument; owned by the goroutine that applies
-	views               sync.WaitGroup       // grows only under the owner's mutex, while this machine is the current one
 }
 
 type readableMachine interface {
-	View() (*fsm.View, error)
+	read.Machine
 	InForce() *federation.Document
 	ProveCertified(sessionID string) (*fsm.SessionProof, error)
-	Close() error
 }
 
 // open opens a voter's state and makes it the current one.
@@ -90,25 +84,11 @@ func (s *state) machineConfig() fsm.Config {
 
 // setCurrent makes o the current machine and updates the node from it. size is the number of entries in its ledger.
 func (s *state) setCurrent(o *sharedMachine, size int64) *sharedMachine {
-	o.owner = s
-	s.mu.Lock()
-	s.current = o
-	s.mu.Unlock()
+	o.owner, o.close = s, s.Set(o.machine)
 	o.reportDocument()
 	s.node.restoreCertificate()
 	s.node.onAdvance(size, true)
 	return o
-}
-
-// acquire returns the current machine. It stays open until the caller calls views.Done.
-func (s *state) acquire() (*sharedMachine, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.current == nil {
-		return nil, fsm.ErrNoState
-	}
-	s.current.views.Add(1)
-	return s.current, nil
 }
 
 // reportDocument calls adoptDocument if the document in force has changed.
@@ -129,49 +109,11 @@ func (o *sharedMachine) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 	return results, err
 }
 
-func (o *sharedMachine) Close() error {
-	o.owner.mu.Lock()
-	open := o.owner.current == o
-	if open {
-		o.owner.current = nil
-	}
-	o.owner.mu.Unlock()
-	if !open {
-		return nil
-	}
-	idle := make(chan struct{})
-	go func() {
-		o.views.Wait()
-		close(idle)
-	}()
-	select {
-	case <-idle:
-	case <-time.After(viewCloseTimeout):
-		return fmt.Errorf("close the state: reads are still active after %v", viewCloseTimeout)
-	}
-	return o.machine.Close()
-}
-
-// View opens a view. The store stays open until the view is closed.
-func (s *state) View() (*fsm.View, error) {
-	o, err := s.acquire()
-	if err != nil {
-		return nil, err
-	}
-	v, err := o.machine.View()
-	if err != nil {
-		o.views.Done()
-		return nil, err
-	}
-	v.OnClose(o.views.Done)
-	return v, nil
-}
+func (o *sharedMachine) View() (*fsm.View, error) { return o.owner.View() }
+func (o *sharedMachine) Close() error             { return o.close() }
 
 // Changed returns a channel that is closed when the ledger changes.
 func (s *state) Changed() <-chan struct{} { return s.node.feed.Changed() }
-
-// View opens a view. The store stays open until the view is closed.
-func (o *sharedMachine) View() (*fsm.View, error) { return o.owner.View() }
 
 // verify checks a state that another voter has sent, before it is installed.
 func (s *state) verify(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error) {

@@ -5,7 +5,7 @@
 // A member may have further entries from an untrusted peer, so it confirms those with a voter too.
 //
 // A [Reader] is the asking side, and [Serve] the answering side. The package only detects a ledger that differs from
-// the region's; it repairs nothing.
+// the region's; it repairs nothing. [Current] keeps a state machine open for active reads while a snapshot replaces it.
 package read
 
 import (
