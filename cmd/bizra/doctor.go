@@ -136,9 +136,15 @@ func checkFolders(cmd *cobra.Command, folders []string) ([]finding, error) {
 	defer cancel()
 	findings := make([]finding, len(folders)*len(clis))
 	var checks sync.WaitGroup
+	var printing sync.Mutex
 	for i, c := range clis {
 		checks.Go(func() {
 			for j, folder := range folders { // one after the other, because a CLI locks its own files
+				if ctx.Err() == nil {
+					printing.Lock()
+					note(cmd, "checking %s in %s; this can take up to %.0f s", c.Title, visible(tilde(folder)), doctor.SessionWithin.Seconds())
+					printing.Unlock()
+				}
 				findings[j*len(clis)+i] = checkCLI(ctx, c, h, folder)
 			}
 		})

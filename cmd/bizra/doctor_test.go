@@ -23,6 +23,33 @@ func TestInterruptedDoctor(t *testing.T) {
 	}
 }
 
+// interrupter is a user who presses Ctrl-C at the first output.
+type interrupter struct {
+	strings.Builder
+	cancel context.CancelFunc
+}
+
+func (w *interrupter) Write(p []byte) (int, error) {
+	w.cancel()
+	return w.Builder.Write(p)
+}
+
+// TestDoctorSaysWhatItChecks: the line comes before the check, so the user can still interrupt it.
+func TestDoctorSaysWhatItChecks(t *testing.T) {
+	folder := t.TempDir()
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("BIZRA_HOME", "")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var out strings.Builder
+	errOut := &interrupter{cancel: cancel}
+	run(ctx, []string{"doctor", "--cli", "claude", folder}, strings.NewReader(""), &out, errOut)
+	want := "checking Claude Code in " + folder + "; this can take up to 90 s\nbizra: " + errInterrupted.Error() + "\n"
+	if errOut.String() != want || out.Len() > 0 {
+		t.Errorf("doctor printed %q and, on stderr, %q; want only %q on stderr", out.String(), errOut.String(), want)
+	}
+}
+
 // TestDoctorOfACertificate checks certificates that have expired or will expire soon.
 func TestDoctorOfACertificate(t *testing.T) {
 	const day = 24 * time.Hour
