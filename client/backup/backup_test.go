@@ -338,6 +338,35 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 	r.wantTiles(r.audited())
 }
 
+// TestOnlyABackupIsContinued: a run writes nothing into a directory with other files.
+func TestOnlyABackupIsContinued(t *testing.T) {
+	r := newRig(t)
+	r.submit(10)
+	add := func(names ...string) {
+		t.Helper()
+		for _, name := range names {
+			if err := errors.Join(os.MkdirAll(filepath.Dir(r.path(name)), 0o700), os.WriteFile(r.path(name), []byte("mine"), 0o600)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	for _, names := range [][]string{{"notes.txt"}, {"documents/letter"}, {"checkpoint"}, {"lock", "node.json"}} {
+		r.dir = backup.Dir(t.TempDir())
+		add(names...)
+		r.fails(r.config(), backup.ErrNotBackup, "Choose an empty or a new directory")
+		if files, err := os.ReadDir(string(r.dir)); err != nil || len(files) != len(names) {
+			t.Errorf("a directory with %v now has %v, %v", names, files, err)
+		}
+	}
+	for _, names := range [][]string{{}, {"lost+found/1"}, {"lock", "checkpoint.new"}} {
+		r.dir = backup.Dir(t.TempDir())
+		add(names...)
+		r.run()
+	}
+	add("README") // a finished backup may have other files
+	r.run()
+}
+
 // TestFullDisk makes writing fail for one file after another.
 func TestFullDisk(t *testing.T) {
 	r := newRig(t)

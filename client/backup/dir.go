@@ -31,6 +31,7 @@ const (
 	certificatesName = "certificates" // those of earlier runs, in pages as /v1/certificates sends them
 	documentsName    = "documents"    // federation documents that came in force, by digest
 	namedName        = "named"        // other documents that entries name: proposals, and reports of regions
+	tilesName        = "tile"         // entries and hashes
 	lockName         = "lock"         // locked while a run writes
 	jsonExtension    = ".json"
 	dirMode          = 0o700
@@ -75,6 +76,28 @@ func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 		return nil, fmt.Errorf("%s is damaged: %w: copy it from another backup, or delete it and run the backup again", d.path(checkpointName), err)
 	}
 	return c, nil
+}
+
+// checkIsBackup returns an error unless the directory is empty, has a finished backup, or has only what an unfinished run leaves.
+func (d Dir) checkIsBackup(ctx context.Context) error {
+	if _, err := d.newest(ctx); err == nil {
+		return nil
+	}
+	files, err := os.ReadDir(string(d))
+	if err != nil {
+		return fmt.Errorf("read the directory of the backup: %w", err)
+	}
+	allowed := []string{"lost+found"} // an empty file system has it
+	// Other folders have "documents" or "texts" too. Every run makes the lock first, and a copy without the lock has tiles.
+	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == lockName || f.Name() == tilesName }) {
+		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName, textsName)
+	}
+	for _, f := range files {
+		if !slices.Contains(allowed, strings.TrimSuffix(f.Name(), ".new")) { // see durable.Replace
+			return fmt.Errorf("%s %w: it contains %q. Choose an empty or a new directory", d, ErrNotBackup, f.Name())
+		}
+	}
+	return nil
 }
 
 // Federation names the federation and the region. The other fields are empty.

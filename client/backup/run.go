@@ -30,6 +30,9 @@ const (
 // ErrBusy is returned while another run writes to the same directory.
 var ErrBusy = errors.New("another backup is writing to this directory: wait until it ends")
 
+// ErrNotBackup is returned for a directory with other files. A run would mix its files with them, and could replace some.
+var ErrNotBackup = errors.New("is not empty and is not a backup")
+
 // ErrOlder is returned if the node has fewer certified entries than the backup.
 var ErrOlder = errors.New("the backup is newer than the node")
 
@@ -86,6 +89,9 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	}
 	if err := os.MkdirAll(string(cfg.Dir), dirMode); err != nil {
 		return report, fmt.Errorf("make the directory of the backup: %w", err)
+	}
+	if err := cfg.Dir.checkIsBackup(ctx); err != nil {
+		return report, err
 	}
 	lock, err := vfs.Default.Lock(cfg.Dir.path(lockName))
 	if _, unopened := errors.AsType[*fs.PathError](err); unopened {

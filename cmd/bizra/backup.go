@@ -43,7 +43,7 @@ Reading entries needs a reader key unless they are public ("bizra node --reader"
 	readFlags(c)
 	addTokenFlag(c)
 	c.Flags().String("reader-key", "", "reader key (file); the command creates its tokens with it, so you do not need --token")
-	neededFlag(c, "out", "directory of the backup; it is created if it is missing", "name the directory of the backup")
+	neededFlag(c, "out", "directory of the backup; for the first one, it must be empty or missing", "name the directory of the backup")
 	c.Flags().String("federation", "", "federation document that you trust (file); without it, the first backup trusts the node")
 	restrict(c, "every", c.Flags().Duration("every", 0, "run again after each interval, until the command is stopped"),
 		fmt.Sprintf("it must be at least %v", backupIntervalMin), func(d time.Duration) bool { return d == 0 || d >= backupIntervalMin })
