@@ -226,7 +226,10 @@ func askRegion(ctx context.Context, address string) (*team, error) {
 
 // makeTeamKey creates the key of this machine, or replaces it.
 func (h userHome) makeTeamKey() error {
-	return errors.Join(durable.RemoveIfExists(h.path(fileTeamKey)), saveKey(newKey(), h.path(fileTeamKey)))
+	if err := durable.RemoveIfExists(h.path(fileTeamKey)); err != nil {
+		return fmt.Errorf("replace the key of this machine: %w", err)
+	}
+	return saveKey(newKey(), h.path(fileTeamKey))
 }
 
 func (h userHome) saveTeam(t *team) error {

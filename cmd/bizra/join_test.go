@@ -2,10 +2,26 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/bizra/bizra/internal/testfed"
 )
+
+// TestATeamKeyThatCannotBeRemoved: the error names only the cause. An attempt to save would add the advice to choose another name.
+func TestATeamKeyThatCannotBeRemoved(t *testing.T) {
+	h := userHome(t.TempDir())
+	if err := os.MkdirAll(filepath.Join(h.path(fileTeamKey), "inside"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := h.makeTeamKey(); !errors.Is(err, syscall.ENOTEMPTY) || strings.Contains(err.Error(), "exists already") {
+		t.Errorf("got %v, want only the error of the removal", err)
+	}
+}
 
 // FuzzTeam reads the file that says which region a laptop joined.
 func FuzzTeam(f *testing.F) {
