@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 )
@@ -138,7 +139,7 @@ func TestEffects(t *testing.T) {
 	}
 }
 
-// TestRules checks that every rule can match, and that its message says something.
+// TestRules checks the name and the message of each default rule, and that users have room for their own rules.
 func TestRules(t *testing.T) {
 	rules, _ := readRules(t)
 	names := map[string]bool{}
@@ -148,8 +149,11 @@ func TestRules(t *testing.T) {
 		}
 		names[r.Name] = true
 	}
-	if len(rules) > 45 {
-		t.Errorf("%d rules are more than a person reads: at most 45", len(rules))
+	// A constitution that extends the default one has its rules too, and no constitution may have more than RulesMax. So each
+	// default rule takes a place from the users.
+	const ownRulesLeast = 12
+	if most := constitution.RulesMax - ownRulesLeast; len(rules) > most {
+		t.Errorf("%d default rules leave users fewer than %d of their own: merge rules until there are at most %d", len(rules), ownRulesLeast, most)
 	}
 }
 
