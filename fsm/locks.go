@@ -34,8 +34,8 @@ const (
 	LocksReportedMax = LocksTakenMax + 1
 )
 
-// LockReport has the locks that a region held when it committed to a document. A region that was offline then reports after it
-// has adopted the document.
+// LockReport has the locks that a region held when it committed to a document. A region that did not commit, for example because it
+// was offline, makes its report after it has adopted the document.
 type LockReport struct {
 	_       struct{} `cbor:",toarray"`
 	Version int64    // of that document; 0 if there is no report
@@ -97,7 +97,7 @@ func appendStrings[T string | []byte](text []byte, list []T) []byte {
 	return append(text, ']')
 }
 
-// storeReport stores the text of a report. A voter has just made it, and a follower received it with the entry.
+// storeReport stores the text of a report. A voter makes the text itself. A node that follows the ledger receives it with the entry.
 func (m *Machine) storeReport(version int64, text []byte) ([32]byte, error) {
 	digest := federation.DigestOf(text)
 	m.txn.Set(documentKey(digest), text)
@@ -168,8 +168,8 @@ type locksCommand struct {
 }
 
 // EncodeTakeLocks returns the command by which a region takes over the locks in a quorum of reports. document is the version in
-// force. notes must cover all those locks, except the ones on the pending origins. The region votes for no origin until the command is
-// applied, and for a pending origin until a later command covers it.
+// force. notes must cover all those locks, except the ones on the pending origins. The region does not vote for any origin until the
+// command is applied. A pending origin gets no votes until a later command covers it.
 func EncodeTakeLocks(document int64, notes [][]byte, pending ...string) []byte {
 	return encodeAttest(kindLocks, &locksCommand{Document: document, Notes: notes, Pending: pending})
 }
@@ -219,8 +219,10 @@ func notesByOrigin(d *federation.Document, notes [][]byte) map[string][][]byte {
 }
 
 // replaceTaken sets the locks that the region has taken over on an origin. It deletes those from the previous handover, because
-// the new ones cover every certificate that they covered. It keeps a lock on an earlier generation of the origin: the document no longer has
-// that generation's key, so no report can replace the lock.
+// the new locks cover the same certificates.
+//
+// A lock on an earlier generation of the origin stays. No report can replace it, because the document no longer has the key to
+// verify that generation's checkpoints.
 func (m *Machine) replaceTaken(origin string, notes [][]byte) error {
 	lock, err := lockOf(m.enc, m.txn, origin)
 	if err != nil {
@@ -328,8 +330,10 @@ func (m *Machine) forgetGeneration(origin string, next *federation.Document) err
 	return nil
 }
 
-// lastVoteUpTo returns this region's newest vote for at most size entries, or nil. That may be a vote for an earlier generation, which
-// [Machine.forgetGeneration] has moved to l.Taken. generation is the origin line of the present generation, and tells the two apart.
+// lastVoteUpTo returns this region's newest vote for at most size entries, or nil. generation is the name of the origin's present
+// ledger, from [federation.Document.Origin].
+//
+// It also searches l.Taken, because [Machine.forgetGeneration] moves the region's own vote for an earlier generation there.
 func (l *Lock) lastVoteUpTo(size int64, generation string) []byte {
 	for _, note := range slices.Backward(l.Notes) {
 		if c, err := UnverifiedCheckpoint(note); err == nil && c.Size <= size {

@@ -23,13 +23,13 @@ import (
 //
 // Only full groups are indexed. A lookup scans the rows after the last one. One goroutine adds entries while others search.
 type proofIndex struct {
-	seed   maphash.Seed // secret, or senders could choose digests that match many filters
+	seed   maphash.Seed // secret, so that senders cannot choose digests that match many filters
 	blocks atomic.Pointer[[]*filterBlock]
 	size   atomic.Int64 // indexed entries, a multiple of groupEntries
 }
 
-// filterBlock has the Bloom filters of many groups, bit-sliced: slice i has bit i of every filter. The AND of a key's slices
-// tests all these groups at once, so a lookup reads 8 cache lines for 512 groups.
+// filterBlock has the Bloom filters of up to 512 groups. They are stored transposed (bit-sliced): slice i has bit i of every filter.
+// A key selects 8 slices, and their AND has a 1 for each group that may have the key. So a lookup reads 8 cache lines for 512 groups.
 type filterBlock struct {
 	sliceWords int64           // length of a slice; each word covers 64 groups
 	slices     []atomic.Uint64 // filterBits slices, one after the other
@@ -38,8 +38,8 @@ type filterBlock struct {
 
 const (
 	groupEntries = 1 << 8
-	// A filter has 16 bits for each key, and a key sets 8 bits. That gives one false positive in 1,700, or about 20 groups in a
-	// lookup among ten million entries.
+	// A filter has 16 bits for each key, and a key sets 8 bits. One filter in 1,700 then matches by chance. In a ledger
+	// of ten million entries, that is about 20 groups for each lookup.
 	filterBits   = 16 * int64(keyKinds) * groupEntries
 	filterHashes = 8
 	// sliceWords makes a slice as long as a cache line. The first block has slices of one word, so that a small ledger takes little memory.
@@ -206,8 +206,8 @@ func (es entries) findIndexed(size int64, key proofKey, confirm func(*Entry) boo
 	return nil, ErrNotFound
 }
 
-// entryOf returns the entry that records the proof with a digest, or [ErrNotFound]. Unlike [entries.find], it has the newest
-// rows in memory, so a client that repeats proofs cannot make the region scan the disk.
+// entryOf returns the entry that records the proof with a digest, or [ErrNotFound]. Unlike [entries.find], it reads the newest
+// rows from memory, so a client that repeats proofs cannot make the region scan the disk.
 func (m *Machine) entryOf(digest [32]byte) (*Entry, error) {
 	es, indexed, key := m.entries(), m.proofIndex.size.Load(), proofKey{byDigest, fingerprint(digest[:])}
 	for i, recent := range slices.Backward(m.recent) {

@@ -7,8 +7,8 @@
 // [Start] starts the parts in order, and [Node.Close] stops them in reverse order. A node that cannot continue closes
 // [Node.Failed].
 //
-// The package has the configuration, the home, and the adapters between the parts: the API's backend, status and
-// metrics. The packages that it assembles decide what a proof may do, which peers may call, what counts as a vote, when
-// the next state version comes into force, when a copy pauses, and which patterns are shared.
+// The package has the configuration, the home (the node's data directory), and the adapters between the parts: the API's
+// backend, status and metrics. It has no rules of its own about proofs, peers or votes. Those are in fsm, p2p, gossip and
+// the packages under consensus.
 // Package node/offline works on the home of a node that is not running.
 package node

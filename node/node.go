@@ -58,7 +58,7 @@ type Node struct {
 	api          *api.Server
 	vitals       probe[vital]
 	reachability probe[client.VoterReach]
-	reachLimit   *rate.Limiter   // of connections that other nodes make this one try
+	reachLimit   *rate.Limiter   // limits the test connections that other nodes ask this one to make
 	traces       *trace.Recorder // nil if there is no receiver of traces
 	tracker      *trace.Tracker  // nil if traces is nil
 	listen       net.Listener
@@ -68,7 +68,7 @@ type Node struct {
 	asker     *link.Asker
 	voteCheck *link.VoteCheck
 	seals     atomic.Pointer[link.Seals] // nil on a member
-	// withheld compares the seals that are withheld while too many wait for certificates; nil on a member.
+	// withheld is like seals, but compares the unpublished ones; see [fsm.View.WithheldAt]. It is nil on a member.
 	withheld atomic.Pointer[link.Seals]
 	voters   atomic.Pointer[link.Voters] // nil on a member
 
@@ -82,7 +82,7 @@ type Node struct {
 	region        atomic.Pointer[region.Region] // nil on a member
 	member        member.Member                 // has no state on a voter
 	lastRaftPeers atomic.Pointer[p2p.RaftPeers] // as of the last refreshPeers
-	copies        atomic.Pointer[follow.Copies] // nil on a member and without other regions
+	copies        atomic.Pointer[follow.Copies] // nil on a member, and if there are no other regions
 
 	starting   sync.Mutex // held while Raft starts, so that closeReplica can wait for it
 	mu         sync.Mutex
@@ -107,7 +107,7 @@ type Node struct {
 }
 
 // Start starts the node of a home. It returns when the node listens. The node can serve when [Node.NotReady] returns
-// "", for a new region only after all founding voters have started.
+// "". In a new region, that happens only after all founding voters have started.
 func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -144,7 +144,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	return n, nil
 }
 
-// closers has the functions that close the parts of something, in the order in which the parts were opened.
+// closers is a list of Close functions, in the order in which their parts were opened.
 type closers []func() error
 
 func (c *closers) add(f func() error) { *c = append(*c, f) }
@@ -208,7 +208,7 @@ func (n *Node) startPeerManager() (err error) {
 	return nil
 }
 
-// Document returns the newest federation document in force, or the home's. It is nil before the node has joined.
+// Document returns the newest federation document that the node has, from its ledger or its home. It is nil before the node has joined.
 func (n *Node) Document() *federation.Document { return n.access.Document() }
 
 // Metrics returns the metrics that /metrics serves.

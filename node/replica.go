@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// pollChooser lets a voter take its region's steps towards the next federation document.
+// pollChooser calls [choose.Driver.Poll] on a voter, and returns the delay until the next call.
 func (n *Node) pollChooser() time.Duration {
 	if r := n.region.Load(); r != nil {
 		return n.chooser.Poll(n.ctx, r)
@@ -120,7 +120,7 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 	return err == nil
 }
 
-// onApplied is called with every result, on the goroutine that applies.
+// onApplied is called with every result of the state machine, on the goroutine that applies log entries.
 func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.metrics.applied(res)
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
@@ -148,7 +148,8 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.cfg.Hooks.Applied(res)
 }
 
-// adoptDocument saves and uses a document that is now in force. It ignores older ones, which a replay puts in force again.
+// adoptDocument saves and uses a document that is now in force. It ignores older versions, which appear again when the
+// log is replayed.
 func (n *Node) adoptDocument(d *federation.Document) {
 	own := n.Document()
 	if d.Version <= own.Version {
@@ -169,7 +170,7 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		"policy_hash", d.Constitution.PolicyHash())
 }
 
-// onAdvance is called when the size of the ledger changes. There may be a new seal too.
+// onAdvance is called when the size of the ledger changes. sealed is true if there may be a new seal.
 func (n *Node) onAdvance(size int64, sealed bool) {
 	n.feed.Advance(size, sealed)
 	n.peersTask.RunWithin(peersInterval)
@@ -181,7 +182,7 @@ func (n *Node) startVoterDuties(r *region.Region) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.ctx.Err() != nil {
-		return // Close waits for mu and would miss what is started now
+		return // Close is under way, and would not stop duties that start now
 	}
 	if err := n.startDuties(r); err != nil {
 		n.fail(fmt.Errorf("start a voter's duties: %w", err))
@@ -215,7 +216,7 @@ func (n *Node) serveKeys() error {
 	return nil
 }
 
-// raftHome returns the role of this home in Raft.
+// raftHome returns whether this node has been added to Raft, and whether it has ever been a voter.
 func (n *Node) raftHome() (link.RaftHome, error) {
 	if n.home.Identity.Role == RoleVoter {
 		return link.RaftVoted, nil
@@ -234,7 +235,8 @@ func (n *Node) raftHome() (link.RaftHome, error) {
 	return link.RaftAdded, nil
 }
 
-// becomeVoter discards the member's state after the leader has sent the region's keys. Raft sends all entries again.
+// becomeVoter turns this member into a voter, after the leader has sent the region's keys. It discards the member's state
+// and starts Raft, which gets all entries again.
 func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	if n.region.Load() != nil {
 		return nil // repeated call

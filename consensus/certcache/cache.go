@@ -2,8 +2,8 @@
 //
 // Certificates normally arrive by gossip. Gossip may lose them, for example while a node is down, so each node also
 // asks another node of its region regularly: a [Fetcher] asks, and [Cache.Serve] answers. The cache verifies nothing;
-// callers add only certificates that they have verified. Nothing is written to disk: the state has the region's own
-// certificates, and other nodes send the rest again.
+// callers add only certificates that they have verified. The cache is not written to disk. After a restart, the
+// region's own certificates come from the state, and the others are fetched again.
 package certcache
 
 import (
@@ -72,11 +72,11 @@ func (c *Cache) AddEvidence(origin string) {
 	c.evidence[origin] = true
 }
 
-// olderCertificates is the group in which gossip counts certificates that cover no more than a known one. Any holder
-// of a cosign key can create new variants of them.
+// olderCertificates names gossip's relay limit for certificates that are not newer than a known one. They need a limit of
+// their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
 const olderCertificates = "older certificates"
 
-// Validate tells gossip what to do with a verified statement. Gossip ignores a certificate of the newest known checkpoint.
+// Validate tells gossip what to do with a verified statement. A second certificate for the newest known checkpoint is ignored.
 func (c *Cache) Validate(st *attest.Statement) gossip.Validation {
 	v := gossip.Validation{Result: gossip.Accept, Origin: st.Region}
 	switch st.Kind {

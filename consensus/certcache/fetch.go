@@ -38,7 +38,7 @@ type regionSize struct {
 	Size   int64
 }
 
-// response has at most [certificatesMax] messages of attestation. If it is full, there may be more.
+// response has at most [certificatesMax] certificates, each an encoded [attest.Message]. If it is full, the peer may have more.
 type response struct {
 	Certificates [][]byte `cbor:"1,keyasint,omitempty"`
 }
@@ -84,7 +84,7 @@ type Fetcher struct {
 	Document func() *federation.Document                                   // in force
 	Open     func([]byte, *federation.Document) (*attest.Statement, error) // [attest.Open], or the same with a cache
 	// OnCertificate is called with each verified certificate and its message. It must add the certificate to Cache,
-	// because the next request is made from Cache.
+	// because the next request lists what Cache has.
 	OnCertificate func(cert attest.NewCertificate, message []byte)
 
 	lastAsked peer.ID

@@ -21,13 +21,13 @@ import (
 type Federation struct {
 	Region   string               // the leader's own
 	Document *federation.Document // in force in that region
-	// Choices has the votes of this region, and of each other region that has the same document in force, as far as they are known here.
+	// Choices has the votes that this node knows, by region. It has only regions with the same document in force as this one.
 	Choices map[string]*fsm.Choice
 	// Versions has the version of the document in force in each region whose ledger this node can read.
 	Versions map[string]int64
 	// Decided is the decision that another region has adopted already, or nil.
 	Decided *federation.Decision
-	// CheckKept returns an error if a region's ledger does not begin with the entries that a document keeps of it; see [Ledgers.CheckKept].
+	// CheckKept is [Ledgers.CheckKept].
 	CheckKept func(region string, k federation.Kept) error
 	// Text returns the canonical form of a proposed document, or nil if it is not known here.
 	Text func(digest [32]byte) []byte
@@ -77,7 +77,8 @@ func (f *Federation) Step() *fsm.DocumentStep {
 	return s
 }
 
-// commitStep returns the commit to what a quorum has prepared, or nil. A region that has voted in a later round cannot commit.
+// commitStep returns the step that commits to the document that a quorum prepared last, or nil.
+// A region that has voted in a later round cannot commit.
 func (f *Federation) commitStep() *fsm.DocumentStep {
 	own, prepared := f.Choices[f.Region], f.newestPrepareQuorum()
 	if prepared.round < max(1, own.Round()) || prepared.round <= own.Committed.Round {
@@ -136,8 +137,8 @@ func (f *Federation) newestQuorum(votes func(*fsm.Choice) []fsm.Ballot) (newest 
 	return newest
 }
 
-// newestPrepareQuorum returns the quorum of prepares with the highest round. A liar may show its vote to one region only, so
-// the quorums that other regions recorded with their commits count too.
+// newestPrepareQuorum returns the quorum of prepares with the highest round. Each commit records the quorum that allowed it,
+// and these quorums count too. This node may not have all their votes, because a liar may show its vote to one region only.
 func (f *Federation) newestPrepareQuorum() quorum {
 	newest := f.newestQuorum(func(c *fsm.Choice) []fsm.Ballot { return c.Prepared })
 	for _, name := range f.Document.RegionNames() {
@@ -191,8 +192,8 @@ type Proposal struct {
 	Document *federation.Document // nil if too few regions approve it, if its text is not known here, or if it is not a valid next version
 	Approved []string             // regions, sorted
 	Needed   int                  // regions that must approve it
-	// Waits lists the regions whose approval is missing. Once a quorum approves a valid document, these are only the regions that it
-	// changes. The regions can vote when the list is empty.
+	// Waits lists the regions whose approval is still needed. Voting can begin when it is empty. At first it has all regions that
+	// have not approved. Once a quorum approves a valid document, only those remain whose own part the document changes.
 	Waits []string
 	// Refused says why this region does not vote for a valid document, or is "".
 	Refused string

@@ -18,7 +18,7 @@ const (
 	// IdleInterval is the time between two calls of [Driver.Poll] while the document is not being changed.
 	IdleInterval = 3 * time.Second
 	busyInterval = 500 * time.Millisecond
-	// Round r times out after r times roundTimeout, so that rounds eventually become long enough for a slow network.
+	// The timeout of round r is r × roundTimeout, so that rounds eventually become long enough for a slow network.
 	roundTimeout          = 10 * time.Second
 	roundTimeoutFactorMax = 12
 )
@@ -67,11 +67,12 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	f.TimedOut = d.round > 0 && time.Since(d.roundSince) > roundTimeout*time.Duration(min(d.round, roundTimeoutFactorMax))
 	s := f.Step()
 	if taken && d.EndedBy() > 0 {
-		s = cmp.Or(f.commitStep(), s) // the decision is made, but the others may need the report in this region's commit
+		s = cmp.Or(f.commitStep(), s) // this region leaves, but it still commits: that publishes its lock report, which the others may need
 	}
 	switch {
 	case s != nil && (taken || s.Step == fsm.StepAdopt):
-		// An adoption does not wait for the locks. If this region was offline, the regions whose reports it lacks may have left.
+		// An adoption does not wait for the handover of locks. If this region was offline, the missing reports may never
+		// arrive, because their authors may have left.
 		return d.propose(raft, f, s)
 	case !taken || d.round > 0:
 		return busyInterval
@@ -107,7 +108,7 @@ func (d *Driver) propose(raft Raft, f *Federation, s *fsm.DocumentStep) time.Dur
 	return busyInterval / 10
 }
 
-// stepName returns a name that differs between any two steps that the state machine can accept in a row.
+// stepName identifies a step. The state machine never accepts two steps with the same name in a row.
 func stepName(s *fsm.DocumentStep) string {
 	return fmt.Sprintf("%s of version %d, round %d, %x", s.Step, s.Version, s.Round, s.Digest)
 }
@@ -151,7 +152,8 @@ func (d *Driver) adoption(f *Federation, s *fsm.DocumentStep) (document []byte, 
 }
 
 // leaverReport returns the report of the region whose ledger ends with the next document. expected is true if this node
-// lacks the report and should wait for it: that region has committed, or the other reports are too few without it.
+// lacks the report and should wait for it. It should wait if the leaving region signed the decision, or if the other reports
+// are no quorum.
 func (l Ledgers) leaverReport(now, next *federation.Document, s *fsm.DocumentStep) (report fsm.LockReport, expected bool) {
 	for _, name := range now.RegionNames() {
 		if name == l.Region || now.SameLedger(next, name) {
@@ -167,7 +169,7 @@ func (l Ledgers) leaverReport(now, next *federation.Document, s *fsm.DocumentSte
 }
 
 // countReports returns the number of regions that have reported for a version. This region always counts, because it can report later.
-// A signature in the decision proves no report: a liar can sign outside its ledger.
+// It counts reports, not signatures in the decision, because a liar can sign a commit without recording a report.
 func (l Ledgers) countReports(now *federation.Document, version int64) (count int) {
 	for _, name := range now.RegionNames() {
 		if r, err := query(l, name, (*fsm.View).LockReport); name == l.Region || err == nil && r.Version >= version {

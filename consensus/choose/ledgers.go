@@ -67,7 +67,7 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 	return err
 }
 
-// DocumentText returns a federation document that this region's ledger or a copy names. If none has it, the error is that of
+// DocumentText looks for a federation document in this region's state, and then in the copies. If none has it, the error is that of
 // this region's state: [fsm.ErrNotFound], or the reason why the state cannot be read.
 func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	read := func(v *fsm.View) ([]byte, error) { return v.DocumentText(digest) }
@@ -88,7 +88,8 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 
 var errCopyShort = errors.New("the copy has fewer entries")
 
-// CheckKept returns an error if a region's ledger does not begin with the entries that a document keeps of it.
+// CheckKept returns an error if a region's ledger does not begin with k. k is the prefix that a proposed document says the region
+// keeps in its new generation.
 //
 // If the copy is too short to compare, it is enough that the document keeps all entries that this region voted for. The vote is
 // a lock, so another ledger will get no votes from this region. See [fsm.Lock].

@@ -15,8 +15,8 @@ import (
 // After each change of the document, a region takes over the locks in a quorum of reports; fsm/locks.go says why. This file selects
 // them. Safety depends on the selection, because the state machine cannot read the other regions' reports.
 
-// takeLocks takes the next step of the handover, if one is left. taken is true if the region may vote on a further document. Pending
-// origins do not delay that, or an origin that forked could block its own removal.
+// takeLocks takes the next step of the handover, if one is left. taken is true if the region may vote on a further document. It may
+// do so while origins are pending. Otherwise an origin that forked could block its own removal.
 func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document) (taken bool, err error) {
 	l := d.Ledgers
 	var needsKeys bool
@@ -74,8 +74,8 @@ func (l Ledgers) previous(doc *federation.Document) (*federation.Document, error
 	return federation.Parse(text)
 }
 
-// beganTogether reports whether the ledgers of all regions began with this document. Then no region has voted under an earlier version, even if
-// the document has a later version than 1.
+// beganTogether reports whether the ledgers of all regions began with this document. If so, there are no locks to take over. That can
+// also happen at a version above 1.
 func (l Ledgers) beganTogether(doc *federation.Document) bool {
 	return !slices.ContainsFunc(doc.Regions, func(r federation.Region) bool {
 		first, err := query(l, r.Name, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) })
@@ -120,8 +120,9 @@ func (l Ledgers) readHandover(before, doc *federation.Document) (*handover, erro
 	return h, nil
 }
 
-// addFrom adds the report in a region's state, unless that region has adopted a later document. Its report may then lack locks that this
-// handover needs: on an origin that has left since, or under a log key that h.doc lacks. This region adopts that document next.
+// addFrom adds the report from a region's state. It skips a region that has adopted a later document than h.doc, because that
+// region's report may be useless for this handover. It may have deleted its locks on an origin that has left, or have locks under a
+// log key that h.doc lacks. Skipping does no harm: this region adopts the later document next.
 func (h *handover) addFrom(v *fsm.View) error {
 	inForce, err := v.Document()
 	if err != nil || inForce.Version > h.doc.Version {
@@ -149,8 +150,12 @@ func (h *handover) add(r fsm.LockReport) {
 	h.reports = append(h.reports, report{r, notes})
 }
 
-// enough returns true if the counts suffice for a handover to version v. A quorum of reports includes an honest one with the votes cast under
-// v-2. Among f+1 complete reports, an honest one has all older locks. Votes under v-1 need no handover, because quorums of v-1 and v overlap.
+// enough returns true if there is a quorum of reports, and f+1 of them are complete. In a handover to version v, that covers
+// every certificate:
+//
+//   - A certificate of v-1 needs no handover, because the quorums of v-1 and v share an honest region.
+//   - For a certificate of v-2, the quorum of reports includes an honest region that voted for it.
+//   - For an older one, one of the f+1 complete reports is honest, and has a lock that extends it.
 func (h *handover) enough(reports, complete int) bool {
 	n := len(h.before.Regions)
 	return n == 1 || reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
@@ -184,12 +189,13 @@ type lock struct {
 	note []byte
 }
 
-// locksOn returns at most [fsm.LocksTakenMax] checkpoints of an origin that cover all locks in enough reports. ok is false if it finds no
-// such set. inCopy reports whether this node's copy of the origin's ledger contains a checkpoint.
+// locksOn selects the locks to take over on an origin. They cover all locks of as many reports as [handover.enough] needs. ok is
+// false if it finds no such set. inCopy reports whether this node's copy of the origin's ledger contains a checkpoint.
 //
-// The checkpoints in the copy need only one place, because the largest extends the others. Every other checkpoint needs its own. A report
-// counts only if all its checkpoints have a place. Reports that need the fewest places go first. So once the copy has caught up with
-// an honest origin, the honest reports all count, whatever the others contain.
+// The result has [fsm.LocksTakenMax] places. All checkpoints in the copy share one place, because the largest extends the others.
+// Each checkpoint that the copy lacks needs a place of its own. A report counts only if all its checkpoints have a place, and reports
+// that need the fewest places go first. So once the copy has caught up with an honest origin, all honest reports count, whatever
+// the others contain.
 func (h *handover) locksOn(origin string, inCopy func(*checkpoint.Checkpoint) bool) (notes [][]byte, ok bool) {
 	if !h.before.SameLedger(h.doc, origin) {
 		return nil, true // the ledger or its generation begins with this document, so nobody has voted for it before

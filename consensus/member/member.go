@@ -1,10 +1,12 @@
 // Package member keeps the ledger of a node that does not vote, and replaces it if it differs from the region's.
 //
-// A member normally follows a voter. If no voter has room for it, it follows another member. That one may lie: it can
-// invent entries that a real agent signed but the region never committed. The ledger is therefore compared with the
-// region's: at each certificate by this package, and at each linearizable read by package read. If they differ, the
-// member stops answering, discards its ledger and follows again. It keeps a ledger with certified entries that the
-// region has lost, because that may be the last copy.
+// A member normally follows a voter. If no voter has room for it, it follows another member. That member may lie: it can
+// make entries from proofs that a real agent signed but the region never committed.
+//
+// So the member compares its ledger with the region's. This package does that at each certificate, and package read
+// at each linearizable read. If the ledgers differ, the member stops answering, discards its ledger and follows again.
+// There is one exception. If the region has lost certified entries that the member has, the member keeps its ledger,
+// which may be the last copy.
 package member
 
 import (
@@ -24,7 +26,7 @@ import (
 )
 
 const (
-	// The first rebuild starts at once. Each further one waits twice as long.
+	// The first rebuild starts at once. The minimum time between further ones doubles from rebuildDelayMin to rebuildDelayMax.
 	rebuildDelayMin = time.Minute
 	rebuildDelayMax = time.Hour
 	regionRetry     = time.Second // between attempts to reach the region
@@ -113,7 +115,8 @@ func (m *Member) RecordCertificate() error {
 	return nil
 }
 
-// Rebuild makes Run discard a ledger that differs from the region's, unless it may be the last copy. It does not block.
+// Rebuild reports that the ledger differs from the region's. Run then discards the ledger, unless it may be the last copy.
+// Rebuild does not block.
 func (m *Member) Rebuild(cause error) {
 	if r := m.current.Load(); r != nil && !r.lastCopy {
 		r.abandon(fmt.Errorf("%w: %w", follow.ErrForked, cause))

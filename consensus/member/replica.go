@@ -12,7 +12,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// replica is one state with its follower, which adds entries and seals. Gossip adds certificates.
+// replica is an open state and its follower. The follower adds entries and seals, and gossip adds certificates. A rebuild
+// makes a new replica.
 type replica struct {
 	State
 	newest    func() attest.NewCertificate // see Config.NewestCertificate

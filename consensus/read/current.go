@@ -22,11 +22,11 @@ type Machine interface {
 type Current[M Machine] struct {
 	mu      sync.Mutex
 	machine M
-	reads   *sync.WaitGroup // of machine; nil while there is none. It grows only under mu
+	reads   *sync.WaitGroup // active reads of machine; nil if there is no machine. Add is called only under mu
 }
 
-// Set makes m the current machine. The result refuses new reads, waits for the active ones and closes m. It does nothing if m is no longer
-// the current machine.
+// Set makes m the current machine. closeMachine refuses new reads, waits for the active ones and closes m. If m is no longer
+// the current machine, closeMachine does nothing.
 func (c *Current[M]) Set(m M) (closeMachine func() error) {
 	reads := new(sync.WaitGroup)
 	c.mu.Lock()
@@ -50,7 +50,7 @@ func (c *Current[M]) Set(m M) (closeMachine func() error) {
 	}
 }
 
-// remove removes the current machine if these are its reads, and reports whether it did.
+// remove removes the current machine and returns true, unless reads belongs to an earlier machine.
 func (c *Current[M]) remove(reads *sync.WaitGroup) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

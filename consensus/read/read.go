@@ -2,7 +2,7 @@
 //
 // The node asks the leader for the number of entries and their root (Raft's read index). The leader answers after a
 // barrier in its term. The node waits until it has as many entries, compares the root, and reads its own state.
-// A member may have further entries from an untrusted peer, so it confirms those with a voter too.
+// A member may have more entries than the leader named. They may come from an untrusted peer, so it checks them with a voter too.
 //
 // A [Reader] is the asking side, and [Serve] the answering side. The package only detects a ledger that differs from
 // the region's; it repairs nothing. [Current] keeps a state machine open for active reads while a snapshot replaces it.
@@ -60,14 +60,14 @@ type Reader struct {
 	OnDiffers  func(error)      // is called with each ErrLedgerDiffers
 }
 
-// Prefix identifies the first entries of a ledger.
+// Prefix identifies the first Size entries of a ledger.
 type Prefix struct {
 	Total int64 // entries of the whole ledger
 	Size  int64
 	Root  ledger.Hash // of the first Size entries
 }
 
-// PrefixOf reads the prefix with the given size, or all entries if there are fewer or the size is 0.
+// PrefixOf returns a prefix of a view's ledger. at is the size of the prefix. If it is 0 or too large, the prefix is the whole ledger.
 func PrefixOf(v *fsm.View, at int64) (p Prefix, err error) {
 	if p.Total, err = v.Ledger().Size(); err != nil {
 		return p, err
@@ -134,7 +134,8 @@ func (r *Reader) ledgerDiffers(here, want Prefix) error {
 	return err
 }
 
-// RegionPrefix returns the root of the region's first entries. It asks the leader if the nearest voter has fewer.
+// RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It asks the
+// nearest voter first, and the leader if that voter is behind or does not answer.
 func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err error) {
 	if near := r.NearestVoter(); near != "" {
 		if want, _, err = r.askPrefix(ctx, near, &request{Version: version, Size: size, Applied: true}); err == nil && want.Size == size {
@@ -174,7 +175,8 @@ func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err erro
 	}
 }
 
-// tryReadIndex asks this node's Raft, then the node in hint or one of the voters.
+// tryReadIndex makes one attempt to ask the leader. If this node does not lead, it asks hint, the presumed leader. Without
+// a hint, it asks the voters in turn. next is the hint for the next attempt.
 func (r *Reader) tryReadIndex(ctx context.Context, hint string, try int, req *request) (want Prefix, next string, err error) {
 	if own := r.Raft(); own != nil {
 		if want, err = ownPrefix(ctx, own, req); err == nil {

@@ -72,7 +72,7 @@ func ownPrefix(ctx context.Context, raft Raft, req *request) (p Prefix, err erro
 	return p, err
 }
 
-// askPrefix asks a voter for a prefix. If the voter cannot answer, it may return the leader.
+// askPrefix asks a voter for a prefix. If the voter does not lead, leader is the node that it believes to lead, or "".
 func (r *Reader) askPrefix(ctx context.Context, to peer.ID, req *request) (p Prefix, leader string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -15,6 +15,7 @@ const entriesMax = 8
 
 const entryProofsEnough = 128 // waiting proofs that always justify another log entry
 
+// enter queues a verified submission for a log entry, or ends it if none of its proofs may be proposed. The caller must hold mu.
 func (q *Queue) enter(s *submission) {
 	if s.traced != nil {
 		s.traced.wasVerified = time.Now()
@@ -34,7 +35,7 @@ func (q *Queue) enter(s *submission) {
 	q.propose()
 }
 
-// The caller must hold mu.
+// propose starts fillEntries if a log entry is due and it is not running yet. The caller must hold mu.
 func (q *Queue) propose() {
 	if !q.proposing && q.fillsEntry() {
 		q.proposing = true
@@ -47,9 +48,11 @@ func (q *Queue) fillsEntry() bool {
 	return len(q.verified) > 0 && q.entries < entriesMax && q.entryDue(0)
 }
 
-// entryDue reports whether enough proofs wait for a log entry: the verified ones, plus unverified. Each entry costs every voter messages, a sync
-// and a commit of its store. So while other entries are being committed, proofs wait until half of those on their way through this node are ready.
-// The caller must hold mu.
+// entryDue reports whether enough proofs are ready for a log entry. It counts the verified proofs, and as many more as the parameter
+// unverified says. The caller must hold mu.
+//
+// If no entry is being committed, the next one is always due. Otherwise it needs half of the proofs that this node has admitted, or
+// [entryProofsEnough]. Waiting saves work, because for each entry every voter sends messages, syncs its log and commits its store.
 func (q *Queue) entryDue(unverified int) bool {
 	missing := min(q.proofs/2, entryProofsEnough) - unverified
 	for i := 0; i < len(q.verified) && missing > 0; i++ {
@@ -144,6 +147,7 @@ func (q *Queue) nextEntry() (batch []proof) {
 	return batch
 }
 
+// decided passes the result of a log entry to the submissions of its proofs.
 func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.Duration) {
 	if err == nil && len(result.Receipts) != len(batch) {
 		err = region.UnknownOutcome(fmt.Errorf("%d receipts for %d proofs", len(result.Receipts), len(batch)))

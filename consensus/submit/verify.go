@@ -14,12 +14,13 @@ import (
 // again, one by one.
 const (
 	batchProofsMax   = 64
-	batchProofsMin   = 8  // with smaller batches, more cores gain less than they cost
-	suspectProofsMax = 16 // largest batch of a source with debt
+	batchProofsMin   = 8  // splitting a smaller batch among cores costs more than it gains
+	suspectProofsMax = 16 // largest batch of a source that recently sent bad proofs; see source.debt
 	badCost          = 3  // additional cost of a bad signature
 	costBytes        = 4 << 10
 )
 
+// cost estimates the work to verify a proof: 1 for the signature, and 1 for each costBytes. It is added to source.virtual.
 func cost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
 
 // verify decodes and verifies the proofs of a submission, and then queues it for a log entry. On an idle node, the caller verifies a few proofs
@@ -32,7 +33,7 @@ func (q *Queue) verify(s *submission) {
 	idle := q.proofs <= batchProofsMin && q.waiting == 0 && q.busy < q.cfg.workers
 	from := s.source
 	if len(from.waiting) == 0 {
-		from.virtual = max(from.virtual, q.virtual) // no credit for idle time
+		from.virtual = max(from.virtual, q.virtual) // an idle source must not save up a lead over busy ones
 		q.ready = append(q.ready, from)
 	}
 	for i := range s.raw {
@@ -60,7 +61,8 @@ func (q *Queue) batchDue() bool {
 	if q.closed || q.waiting >= batchProofsMax {
 		return q.waiting > 0
 	}
-	// A busy worker or fillEntries may still change the answer of entryDue. Each of them calls batchDue again when it ends, and so does decided.
+	// Wait while a worker or fillEntries runs, because either may change the answer of entryDue. No proof is forgotten: both
+	// ask again when they end, and so does [Queue.decided].
 	return q.waiting > 0 && q.busy == 0 && !q.proposing && q.entryDue(q.waiting)
 }
 
@@ -120,7 +122,8 @@ func (q *Queue) nextBatch(size int) []proof {
 	return batch
 }
 
-// cheapest returns the waiting source with the lowest cost, or nil. The caller must hold mu.
+// cheapest returns the waiting source with the lowest source.virtual, or nil. withoutDebt skips sources with debt. The caller
+// must hold mu.
 func (q *Queue) cheapest(now time.Time, withoutDebt bool) (first *source) {
 	for _, s := range q.ready {
 		if (first == nil || s.virtual < first.virtual) && (!withoutDebt || s.owes(now) == 0) {
@@ -147,6 +150,7 @@ func (q *Queue) take(s *source, batch []proof) []proof {
 	return batch
 }
 
+// check decodes a batch, verifies its signatures, and records the result of each proof in its submission.
 func (q *Queue) check(batch []proof) {
 	envelopes := make([]*pci.Envelope, 0, len(batch))
 	decoded := make([]proof, 0, len(batch))
@@ -192,7 +196,8 @@ func rejectOf(err error) *pci.Reject {
 	return &pci.Reject{Code: pci.RejectInternalError, Detail: "the proof could not be checked; send it again"}
 }
 
-// checked queues each complete submission for a log entry.
+// checked charges the sources of a verified batch for bad signatures. It queues a submission for a log entry once all its proofs
+// are verified.
 func (q *Queue) checked(batch []proof) {
 	now := time.Now()
 	q.mu.Lock()
