@@ -14,7 +14,7 @@ builds:
     env: [CGO_ENABLED=0]
     goos: [linux, darwin]
     goarch: [amd64, arm64]
-    flags: [-trimpath]
+    flags: [-trimpath, -buildvcs=true] # `bizra version` prints the commit, whatever GOFLAGS says
     ldflags: ["-s -w -X main.version={{ .Version }}"]
     mod_timestamp: "{{ .CommitTimestamp }}"
   - <<: *program
@@ -105,6 +105,9 @@ sboms:
 
 checksum:
   name_template: checksums.txt
+
+docker_digest:
+  name_template: digests.txt
 
 snapshot:
   version_template: "{{ incpatch .Version }}-next"

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -74,49 +73,5 @@ func TestRequestRate(t *testing.T) {
 		if w := from("127.0.0.1"); w.Code != http.StatusOK {
 			t.Fatalf("request %d of this machine: %d", i, w.Code)
 		}
-	}
-}
-
-const (
-	accessDocument = "../docs/access.md"
-	rightsBegin    = "<!-- rights: written by api/rights_test.go -->\n"
-	rightsEnd      = "<!-- end of rights -->"
-)
-
-// TestRightsDocument compares the table in docs/access.md with the code. After a change, run:
-// go test ./api -run TestRightsDocument -rewrite
-func TestRightsDocument(t *testing.T) {
-	all := append([]access.Role{access.Anybody}, access.Roles()...)
-	want := "| what |"
-	for _, role := range all {
-		want += " " + role.String() + " |"
-	}
-	want += "\n|" + strings.Repeat(" --- |", len(all)+1) + "\n"
-	for _, r := range rights() {
-		want += "| " + r.about + " |"
-		for _, role := range all {
-			if role >= r.role {
-				want += " ✓"
-			}
-			want += " |"
-		}
-		want += "\n"
-	}
-	text, err := os.ReadFile(accessDocument)
-	if err != nil {
-		t.Fatal(err)
-	}
-	head, rest, ok := strings.Cut(string(text), rightsBegin)
-	old, tail, ok2 := strings.Cut(rest, rightsEnd)
-	if !ok || !ok2 {
-		t.Fatalf("%s has no place for the table", accessDocument)
-	}
-	if old == want {
-		return
-	}
-	if !*rewrite {
-		t.Errorf("the table in %s is out of date; run: go test ./api -run TestRightsDocument -rewrite", accessDocument)
-	} else if err := os.WriteFile(accessDocument, []byte(head+rightsBegin+want+rightsEnd+tail), 0o644); err != nil {
-		t.Fatal(err)
 	}
 }

@@ -53,13 +53,10 @@ func (p *Payload) detach(mode string, plainIntent bool) (*Payload, []detached.Te
 
 // freeTexts returns the members of payload.data that may have a digest instead of a text.
 func freeTexts(action string) []string {
-	switch {
-	case action == "session.transition":
+	if action == "session.transition" {
 		return []string{"reason", "intent", "input", "meta.description", "meta.rationale"}
-	case strings.HasPrefix(action, "session."), action == "agent.revoke", action == "text.erase":
-		return []string{"reason"}
 	}
-	return nil
+	return []string{"reason"}
 }
 
 // Detach replaces texts in payload.data by their digests, and returns the texts. Name a member like "input",

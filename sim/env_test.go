@@ -35,7 +35,7 @@ func TestPartsOfANode(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		time.Sleep(10 * time.Second) // virtual time, in which the nodes start all their parts
+		<-time.After(10 * time.Second) // virtual time, in which the nodes start all their parts
 		for _, n := range w.Nodes("a") {
 			simulated[map[bool]string{true: "voter", false: "member"}[n.Votes]] = ownProtocols(n.host.Protocols())
 		}

@@ -42,3 +42,6 @@ jobs:
       - uses: actions/attest-build-provenance@v2
         with:
           subject-checksums: dist/checksums.txt
+      - uses: actions/attest-build-provenance@v2
+        with:
+          subject-checksums: dist/digests.txt # the images
