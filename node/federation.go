@@ -260,7 +260,7 @@ func (b backend) FederationStatus(context.Context) (*client.FederationStatus, er
 		st.Regions = append(st.Regions, r)
 	}
 	for _, p := range f.Proposals() {
-		st.Proposals = append(st.Proposals, client.Proposal{Version: f.Document.Version + 1, Digest: hex.EncodeToString(p.Digest[:]), Needed: p.Needed, Approved: p.Approved, Waits: p.Waits, Refused: p.Refused})
+		st.Proposals = append(st.Proposals, client.Proposal{Version: f.Document.Version + 1, Digest: hex.EncodeToString(p.Digest[:]), Needed: p.Needed, Approved: p.Approved, Waits: p.MissingApprovals, Refused: p.Refused})
 	}
 	return st, nil
 }

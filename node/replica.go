@@ -82,7 +82,7 @@ func (n *Node) onLeading(leading bool) {
 		c.SetStandby(!leading && n.usesStandbys())
 	}
 	if leading {
-		n.throttle()
+		n.updateThrottle()
 	}
 }
 
@@ -125,7 +125,7 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.metrics.applied(res)
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
 	if res.BreakersMoved {
-		n.throttle()
+		n.updateThrottle()
 	}
 	if s := n.seals.Load(); s != nil && res.Seal != nil {
 		s.Sealed()
@@ -207,7 +207,7 @@ func (n *Node) startDuties(r *region.Region) error {
 // serveKeys receives the region's keys when this member becomes a voter.
 func (n *Node) serveKeys() error {
 	srv, err := link.ServeKeys(n.host, n.access, link.KeysConfig{Region: n.home.Identity.Region, Read: n.readStale, Entries: n.feed.Size,
-		Home: n.raftHome, Own: n.ownRegionKeys, Store: n.saveRegionKeys,
+		Home: n.raftHistory, Own: n.ownRegionKeys, Store: n.saveRegionKeys,
 		StartAsAdded: n.becomeVoter, Logger: n.log})
 	if err != nil {
 		return err
@@ -216,8 +216,8 @@ func (n *Node) serveKeys() error {
 	return nil
 }
 
-// raftHome returns whether this node has been added to Raft, and whether it has ever been a voter.
-func (n *Node) raftHome() (link.RaftHome, error) {
+// raftHistory returns whether this node has been added to Raft, and whether it has ever been a voter.
+func (n *Node) raftHistory() (link.RaftHistory, error) {
 	if n.home.Identity.Role == RoleVoter {
 		return link.RaftVoted, nil
 	}

@@ -137,8 +137,8 @@ func (n *Node) firstReceipt(digest [32]byte) (fsm.Receipt, error) {
 	return fsm.Query(n.state, func(v *fsm.View) (fsm.Receipt, error) { return v.Receipt(digest) })
 }
 
-// throttle updates the queue's list of agents that the region limits.
-func (n *Node) throttle() {
+// updateThrottle updates the queue's list of agents that the region limits.
+func (n *Node) updateThrottle() {
 	limited, err := n.limitedAgents()
 	if err != nil {
 		n.log.Warn("cannot read the agents that the breaker limits; the state machine still limits them", "error", err)

@@ -179,7 +179,7 @@ func (f *Federation) documentToPrepare(prepared *quorum) (digest [32]byte, ok bo
 		return prepared.digest, true
 	}
 	for _, p := range f.Proposals() { // sorted by digest
-		if p.Document != nil && p.Refused == "" && len(p.Waits) == 0 {
+		if p.Document != nil && p.Refused == "" && len(p.MissingApprovals) == 0 {
 			return p.Digest, true
 		}
 	}
@@ -192,9 +192,9 @@ type Proposal struct {
 	Document *federation.Document // nil if too few regions approve it, if its text is not known here, or if it is not a valid next version
 	Approved []string             // regions, sorted
 	Needed   int                  // regions that must approve it
-	// Waits lists the regions whose approval is still needed. Voting can begin when it is empty. At first it has all regions that
+	// MissingApprovals lists the regions whose approval is still needed. Voting can begin when it is empty. At first it has all regions that
 	// have not approved. Once a quorum approves a valid document, only those remain whose own part the document changes.
-	Waits []string
+	MissingApprovals []string
 	// Refused says why this region does not vote for a valid document, or is "".
 	Refused string
 }
@@ -222,7 +222,7 @@ func (f *Federation) Proposals() []Proposal {
 	return list
 }
 
-// evaluate sets Document, Waits and Refused of a proposal.
+// evaluate sets Document, MissingApprovals and Refused of a proposal.
 func (f *Federation) evaluate(p *Proposal) {
 	var text []byte
 	if len(p.Approved) >= p.Needed { // otherwise, one region could make this one read any number of long documents
@@ -243,7 +243,7 @@ func (f *Federation) evaluate(p *Proposal) {
 		name := f.Document.Regions[i].Name
 		missing := !slices.Contains(p.Approved, name)
 		if missing && (slices.Contains(changed, name) || len(p.Approved) < p.Needed || p.Document == nil) {
-			p.Waits = append(p.Waits, name)
+			p.MissingApprovals = append(p.MissingApprovals, name)
 		}
 	}
 }

@@ -253,7 +253,7 @@ func TestUnpopularProposalsAreNotRead(t *testing.T) {
 	if s := f.Step(); s != nil || read > 0 {
 		t.Errorf("16 documents that one region proposed lead to the step %+v, and %d were read", s, read)
 	}
-	if list := f.Proposals(); len(list) != 16 || len(list[0].Waits) != 3 {
+	if list := f.Proposals(); len(list) != 16 || len(list[0].MissingApprovals) != 3 {
 		t.Errorf("the proposals are %+v, want 16 that wait for three regions each", list)
 	}
 }

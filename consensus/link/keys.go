@@ -208,15 +208,15 @@ func (k *KeySender) check(v StateView, node federation.Key, keys RegionKeys, req
 	return namedBy(v, k.Region, node, voters[i].Index)
 }
 
-// RaftHome says what this node's home directory contains of Raft.
-type RaftHome uint8
+// RaftHistory says what this node's home directory contains of Raft.
+type RaftHistory uint8
 
-// Values of RaftHome.
+// Values of RaftHistory.
 const (
-	RaftNone    RaftHome = iota // nothing: the node can be added
-	RaftAdded                   // the node was added but has never voted
-	RaftVoted                   // the node is or was a voter
-	RaftUnknown                 // can't be determined
+	RaftNone    RaftHistory = iota // nothing: the node can be added
+	RaftAdded                      // the node was added but has never voted
+	RaftVoted                      // the node is or was a voter
+	RaftUnknown                    // can't be determined
 )
 
 // KeysConfig configures [ServeKeys].
@@ -227,7 +227,7 @@ type KeysConfig struct {
 	// Entries returns the number of entries in this node's ledger.
 	Entries func() int64
 	// Home returns what this node's home contains of Raft.
-	Home func() (RaftHome, error)
+	Home func() (RaftHistory, error)
 	// Own opens the region's keys in this node's home. They replace keys that cannot be sent. A missing one is nil.
 	Own func() (RegionKeys, error)
 	// Store writes the keys to disk, readable only by the owner. Storing the same keys again must succeed.

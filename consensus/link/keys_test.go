@@ -120,9 +120,9 @@ func (k *keyCast) request() keysRequest {
 		Entry: k.entry, Senders: []string{k.sender.String()}}
 }
 
-func (k *keyCast) taker(home RaftHome) *keyTaker {
+func (k *keyCast) taker(home RaftHistory) *keyTaker {
 	return &keyTaker{access: k.access, self: k.node.Public(), cfg: KeysConfig{Region: "a", Read: k.state.read, Entries: k.state.Size,
-		Home: func() (RaftHome, error) { return home, nil },
+		Home: func() (RaftHistory, error) { return home, nil },
 		Own:  noKeys, Store: func(RegionKeys) error { return nil }, StartAsAdded: func(context.Context, []raft.ServerID) error { return nil },
 		Logger: slog.New(slog.DiscardHandler)}}
 }
@@ -153,9 +153,9 @@ func TestKeysReceiverRefuses(t *testing.T) {
 		"an entry of an agent":               {change: func(r *keysRequest) { r.Entry = session }, want: "does not add a voter"},
 		"the genesis entry":                  {change: func(r *keysRequest) { r.Entry = 0 }, want: "not an accepted proof"},
 		"a negative entry":                   {change: func(r *keysRequest) { r.Entry = -1 }, want: "invalid entry index"},
-		"it has voted":                       {cfg: func(c *KeysConfig) { c.Home = func() (RaftHome, error) { return RaftVoted, nil } }, want: "under a new ID"},
-		"unknown whether it has voted":       {cfg: func(c *KeysConfig) { c.Home = func() (RaftHome, error) { return RaftUnknown, nil } }, want: "under a new ID"},
-		"the home is unreadable":             {cfg: func(c *KeysConfig) { c.Home = func() (RaftHome, error) { return RaftNone, errors.New("EIO") } }, want: "EIO"},
+		"it has voted":                       {cfg: func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftVoted, nil } }, want: "under a new ID"},
+		"unknown whether it has voted":       {cfg: func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftUnknown, nil } }, want: "under a new ID"},
+		"the home is unreadable":             {cfg: func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftNone, errors.New("EIO") } }, want: "EIO"},
 		"no keys, as an agent has them":      {change: func(r *keysRequest) { r.LogSeed, r.CosignSeed = seed{}, seed{} }, want: "copy the public key files"},
 		"one key, as an agent has the other": {change: func(r *keysRequest) { r.CosignSeed = seed{} }, want: "copy the public key files"},
 		"no keys, signed by a removed voter": {change: func(r *keysRequest) { r.LogSeed, r.CosignSeed = seed{}, seed{} }, signer: "a-1", want: "the region has not signed it"},
@@ -209,7 +209,7 @@ type inAgent struct{ pci.Signer }
 func TestKeysReceiverTakes(t *testing.T) {
 	k := newKeyCast(t)
 	for name, test := range map[string]struct {
-		home  RaftHome
+		home  RaftHistory
 		entry int64
 		read  bool
 		start bool
@@ -335,7 +335,7 @@ func TestKeysOverTheNetwork(t *testing.T) {
 	var starts, stores atomic.Int32
 	home := RaftNone
 	server, err := ServeKeys(added.Host, added.Access, KeysConfig{Region: "a", Read: state.read, Entries: state.Size,
-		Home: func() (RaftHome, error) { return home, nil }, Own: noKeys,
+		Home: func() (RaftHistory, error) { return home, nil }, Own: noKeys,
 		Store: func(keys RegionKeys) error {
 			stores.Add(1)
 			return keys.fit(net.Fed.Document, "a")

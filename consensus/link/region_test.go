@@ -176,7 +176,7 @@ func (l *liveNode) applied(_ uint64, r *fsm.Result) {
 func (l *liveNode) serveKeys() {
 	l.t.Helper()
 	home := RaftNone
-	s, err := ServeKeys(l.Host, l.Access, KeysConfig{Region: "a", Read: l.stale, Entries: func() int64 { return 0 }, Logger: slog.New(slog.DiscardHandler), Home: func() (RaftHome, error) { return home, nil },
+	s, err := ServeKeys(l.Host, l.Access, KeysConfig{Region: "a", Read: l.stale, Entries: func() int64 { return 0 }, Logger: slog.New(slog.DiscardHandler), Home: func() (RaftHistory, error) { return home, nil },
 		Own: noKeys, Store: func(RegionKeys) error { return nil },
 		StartAsAdded: func(ctx context.Context, senders []raft.ServerID) error {
 			home = RaftAdded

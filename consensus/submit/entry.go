@@ -15,8 +15,8 @@ const entriesMax = 8
 
 const entryProofsEnough = 128 // waiting proofs that always justify another log entry
 
-// enter queues a verified submission for a log entry, or ends it if none of its proofs may be proposed. The caller must hold mu.
-func (q *Queue) enter(s *submission) {
+// queueForEntry queues a verified submission for a log entry, or ends it if none of its proofs may be proposed. The caller must hold mu.
+func (q *Queue) queueForEntry(s *submission) {
 	if s.traced != nil {
 		s.traced.wasVerified = time.Now()
 	}
@@ -35,16 +35,16 @@ func (q *Queue) enter(s *submission) {
 	q.propose()
 }
 
-// propose starts fillEntries if a log entry is due and it is not running yet. The caller must hold mu.
+// propose starts proposeEntries if a log entry is due and it is not running yet. The caller must hold mu.
 func (q *Queue) propose() {
-	if !q.proposing && q.fillsEntry() {
+	if !q.proposing && q.mayPropose() {
 		q.proposing = true
-		q.wg.Go(q.fillEntries)
+		q.wg.Go(q.proposeEntries)
 	}
 }
 
-// fillsEntry reports whether the verified proofs should go into a log entry now. The caller must hold mu.
-func (q *Queue) fillsEntry() bool {
+// mayPropose reports whether the verified proofs should go into a log entry now. The caller must hold mu.
+func (q *Queue) mayPropose() bool {
 	return len(q.verified) > 0 && q.entries < entriesMax && q.entryDue(0)
 }
 
@@ -61,8 +61,8 @@ func (q *Queue) entryDue(unverified int) bool {
 	return q.entries == 0 || missing <= 0
 }
 
-// fillEntries proposes log entries until too few proofs wait. Only one goroutine runs it, so proofs keep their order.
-func (q *Queue) fillEntries() {
+// proposeEntries proposes log entries until too few proofs wait. Only one goroutine runs it, so proofs keep their order.
+func (q *Queue) proposeEntries() {
 	region := q.cfg.Region()
 	for {
 		stamp, err := region.Stamp(q.ctx)
@@ -120,7 +120,7 @@ func (q *Queue) refuse(err error) {
 // nextEntry removes the proofs of the next log entry from the queue: as many as fit, in order. A proof that adopts a document gets an entry of
 // its own. The caller must hold mu.
 func (q *Queue) nextEntry() (batch []proof) {
-	if !q.fillsEntry() {
+	if !q.mayPropose() {
 		return nil
 	}
 	size := 0

@@ -111,15 +111,15 @@ type Queue struct {
 	sweptAt time.Time
 
 	// Proofs to be verified.
-	ready   []*source // sources with waiting proofs
-	waiting int       // number of waiting proofs
-	busy    int       // workers, and callers that verify their own proofs
-	virtual float64   // highest cost of a source at the time it was served; see source.virtual
+	ready       []*source // sources with waiting proofs
+	waiting     int       // number of waiting proofs
+	busy        int       // workers, and callers that verify their own proofs
+	servedFloor float64   // where source.served starts for a source that was idle: the value of the source that was served last
 
 	// Submissions that wait for a log entry.
 	verified  []*submission
 	entries   int  // being committed
-	proposing bool // fillEntries is running
+	proposing bool // proposeEntries is running
 
 	calls map[peer.ID]*calls // submissions to be forwarded, by node
 }

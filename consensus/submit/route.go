@@ -113,7 +113,7 @@ func (q *Queue) lead(ctx context.Context, s *submission) error {
 	}
 	if s.checked {
 		q.mu.Lock()
-		q.enter(s)
+		q.queueForEntry(s)
 		q.mu.Unlock()
 	} else {
 		q.verify(s)

@@ -51,7 +51,7 @@ type source struct {
 	debt    float64 // bad signatures and other proofs without an entry; it falls by badSignaturesPerSec
 	debtAt  time.Time
 	waiting []proof // to be verified, oldest first
-	virtual float64 // cost of the verified proofs; the source with the lowest one is served next
+	served  float64 // cost of the verified proofs; the source with the lowest one is served next
 }
 
 func (s *source) owes(now time.Time) float64 {

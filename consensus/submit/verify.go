@@ -20,7 +20,7 @@ const (
 	costBytes        = 4 << 10
 )
 
-// cost estimates the work to verify a proof: 1 for the signature, and 1 for each costBytes. It is added to source.virtual.
+// cost estimates the work to verify a proof: 1 for the signature, and 1 for each costBytes. It is added to source.served.
 func cost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
 
 // verify decodes and verifies the proofs of a submission, and then queues it for a log entry. On an idle node, the caller verifies a few proofs
@@ -33,7 +33,7 @@ func (q *Queue) verify(s *submission) {
 	idle := q.proofs <= batchProofsMin && q.waiting == 0 && q.busy < q.cfg.workers
 	from := s.source
 	if len(from.waiting) == 0 {
-		from.virtual = max(from.virtual, q.virtual) // an idle source must not save up a lead over busy ones
+		from.served = max(from.served, q.servedFloor) // an idle source must not save up a lead over busy ones
 		q.ready = append(q.ready, from)
 	}
 	for i := range s.raw {
@@ -48,7 +48,7 @@ func (q *Queue) verify(s *submission) {
 	q.busy++
 	batch := q.nextBatch(batchProofsMin)
 	q.mu.Unlock()
-	q.check(batch)
+	q.verifyProofs(batch)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.busy--
@@ -61,7 +61,7 @@ func (q *Queue) batchDue() bool {
 	if q.closed || q.waiting >= batchProofsMax {
 		return q.waiting > 0
 	}
-	// Wait while a worker or fillEntries runs, because either may change the answer of entryDue. No proof is forgotten: both
+	// Wait while a worker or proposeEntries runs, because either may change the answer of entryDue. No proof is forgotten: both
 	// ask again when they end, and so does [Queue.decided].
 	return q.waiting > 0 && q.busy == 0 && !q.proposing && q.entryDue(q.waiting)
 }
@@ -86,7 +86,7 @@ func (q *Queue) batchSize() int {
 // work verifies a batch, and then more batches for as long as they are due.
 func (q *Queue) work(batch []proof) {
 	for due := true; due; {
-		q.check(batch)
+		q.verifyProofs(batch)
 		q.mu.Lock()
 		q.busy--
 		if due = q.batchDue(); due {
@@ -107,7 +107,7 @@ func (q *Queue) nextBatch(size int) []proof {
 		if s == nil {
 			return batch
 		}
-		q.virtual = max(q.virtual, s.virtual)
+		q.servedFloor = max(q.servedFloor, s.served)
 		if s.owes(now) == 0 {
 			batch = q.take(s, batch)
 			continue
@@ -122,11 +122,11 @@ func (q *Queue) nextBatch(size int) []proof {
 	return batch
 }
 
-// cheapest returns the waiting source with the lowest source.virtual, or nil. withoutDebt skips sources with debt. The caller
+// cheapest returns the waiting source with the lowest source.served, or nil. withoutDebt skips sources with debt. The caller
 // must hold mu.
 func (q *Queue) cheapest(now time.Time, withoutDebt bool) (first *source) {
 	for _, s := range q.ready {
-		if (first == nil || s.virtual < first.virtual) && (!withoutDebt || s.owes(now) == 0) {
+		if (first == nil || s.served < first.served) && (!withoutDebt || s.owes(now) == 0) {
 			first = s
 		}
 	}
@@ -141,7 +141,7 @@ func (q *Queue) take(s *source, batch []proof) []proof {
 	q.waiting--
 	if !p.of.gone {
 		batch = append(batch, p)
-		s.virtual += cost(p.of.raw[p.at])
+		s.served += cost(p.of.raw[p.at])
 	}
 	if len(s.waiting) == 0 {
 		s.waiting = nil
@@ -150,8 +150,8 @@ func (q *Queue) take(s *source, batch []proof) []proof {
 	return batch
 }
 
-// check decodes a batch, verifies its signatures, and records the result of each proof in its submission.
-func (q *Queue) check(batch []proof) {
+// verifyProofs decodes a batch, verifies its signatures, and records the result of each proof in its submission.
+func (q *Queue) verifyProofs(batch []proof) {
 	envelopes := make([]*pci.Envelope, 0, len(batch))
 	decoded := make([]proof, 0, len(batch))
 	for _, p := range batch {
@@ -176,7 +176,7 @@ func (q *Queue) check(batch []proof) {
 			}
 		}
 	}
-	q.checked(batch)
+	q.finishVerifying(batch)
 }
 
 // mayAdopt reports whether the document goes into the log with the proof. Documents are large, and only an operator may adopt one.
@@ -196,9 +196,9 @@ func rejectOf(err error) *pci.Reject {
 	return &pci.Reject{Code: pci.RejectInternalError, Detail: "the proof could not be checked; send it again"}
 }
 
-// checked charges the sources of a verified batch for bad signatures. It queues a submission for a log entry once all its proofs
+// finishVerifying charges the sources of a verified batch for bad signatures. It queues a submission for a log entry once all its proofs
 // are verified.
-func (q *Queue) checked(batch []proof) {
+func (q *Queue) finishVerifying(batch []proof) {
 	now := time.Now()
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -206,11 +206,11 @@ func (q *Queue) checked(batch []proof) {
 		s := p.of
 		if r := s.outcomes[p.at].Reject; r != nil && r.Code == pci.RejectSignature {
 			s.source.charge(1, now)
-			s.source.virtual += badCost
+			s.source.served += badCost
 		}
 		if s.left--; s.left == 0 && !s.gone {
 			s.checked = true
-			q.enter(s)
+			q.queueForEntry(s)
 		}
 	}
 }
