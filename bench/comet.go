@@ -103,8 +103,9 @@ func startComet(ctx context.Context, dir string) (_ *comet, err error) {
 			return nil, err
 		}
 		c.servers = append(c.servers, v)
-		// The client's default transport would open a new connection for most requests.
-		transport := &http.Transport{MaxIdleConnsPerHost: clientsMax}
+		// The client's default transport would open a new connection for most requests. A validator closes a connection that
+		// is idle for 10 s. The client closes it earlier, because a request that is sent just then would fail.
+		transport := &http.Transport{MaxIdleConnsPerHost: clientsMax, IdleConnTimeout: 5 * time.Second}
 		client, err := rpcclient.NewWithClient("http://"+forClients[i], "/websocket", &http.Client{Transport: transport})
 		if err != nil {
 			return nil, fmt.Errorf("connect to CometBFT: %w", err)
