@@ -292,6 +292,8 @@ func (v *Voters) caughtUp(ctx context.Context, w wanted) error {
 // safe returns an error unless a majority of the future voters responds. Raft would accept the change anyway, could not commit it, and
 // would be stuck.
 func (v *Voters) safe(ctx context.Context, ids []raft.ServerID) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout) // so that no answer is older than this when the change begins
+	defer cancel()
 	var count atomic.Int64
 	var asking sync.WaitGroup
 	for _, id := range ids {

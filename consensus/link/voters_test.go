@@ -238,7 +238,7 @@ func TestVotersTransfer(t *testing.T) {
 // configuration must match the list.
 func TestVotersProperty(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		synctest.Test(t, func(t *testing.T) {
+		rapid.SyncTest(rt, func(rt *rapid.T) {
 			c := newRaftCluster("A", "B", "C")
 			all := allNames()
 			for _, name := range all {
@@ -260,13 +260,13 @@ func TestVotersProperty(t *testing.T) {
 						}
 					}
 				})
-				c.after(t.Context(), rapid.SampledFrom([]time.Duration{time.Second, 3 * time.Second, time.Minute}).Draw(rt, "pause"))
+				c.after(rt.Context(), rapid.SampledFrom([]time.Duration{time.Second, 3 * time.Second, time.Minute}).Draw(rt, "pause"))
 				if c.stuck != "" {
 					rt.Fatalf("%q blocks the region; changes %q", c.stuck, c.log)
 				}
 			}
 			c.set(func() { clear(c.down) })
-			c.after(t.Context(), 3*time.Minute)
+			c.after(rt.Context(), 3*time.Minute)
 			want := slices.Clone(c.wish)
 			slices.SortFunc(want, func(a, b fsm.Voter) int { return strings.Compare(a.Name, b.Name) })
 			var names []string
@@ -277,6 +277,23 @@ func TestVotersProperty(t *testing.T) {
 				rt.Fatalf("%s, want %v; stuck %q; changes %q", c.voters(), names, c.stuck, c.log)
 			}
 		})
+	})
+}
+
+// The leader asks the voters before a change, and one that is down delays the result. The other answers must still be fresh then.
+func TestVotersDoNotActOnOldAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newRaftCluster("A", "B", "C", "D", "E")
+		c.wished("A", "B", "C", "D")
+		c.down[c.id("B")] = true
+		loops := c.run(t, "A")
+		defer end(loops)
+		c.after(t.Context(), askTimeout+time.Second)
+		c.set(func() { c.down[c.id("C")], c.downAt = true, time.Now() })
+		c.after(t.Context(), time.Minute)
+		if c.stuck != "" || c.voters() != "A B C D" {
+			t.Errorf("voters %s, and %q blocks the region; want E removed before C went down", c.voters(), c.stuck)
+		}
 	})
 }
 
