@@ -177,7 +177,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if v, err := pci.Parse(b, pci.Limits{BytesMax: len(b), DepthMax: 16}); err != nil || string(v.AppendCanonical(nil)) != string(d.Canonical()) {
+		if v, err := pci.Parse(b, pci.Limits{BytesMax: federation.DocumentBytesMax, DepthMax: 16}); err != nil || string(v.AppendCanonical(nil)) != string(d.Canonical()) {
 			t.Fatalf("%q is accepted, and its digest is that of another document, %s: %v", b, d.Canonical(), err)
 		}
 		again, err := federation.Parse(d.Canonical())
