@@ -88,7 +88,11 @@ func (t *transport) serve(from raft.ServerID, conn net.Conn) {
 	}
 }
 
+// refused reports a peer whose stream or RPC was refused. A node that shuts down refuses everything, which says nothing about the peer.
 func (t *transport) refused(from raft.ServerID, err error) {
+	if errors.Is(err, ErrClosed) || errors.Is(err, raft.ErrTransportShutdown) {
+		return
+	}
 	t.cfg.Logger.Warn("refused a Raft peer", "peer", string(from), "error", err)
 	t.cfg.OnRefused(from, err)
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"runtime"
@@ -456,3 +457,15 @@ func TestBoundaryIsNeverSent(t *testing.T) {
 }
 
 func newPipelineForTest() *pipeline { return &pipeline{closed: make(chan struct{})} }
+
+func TestClosingNodeReportsNoRefusal(t *testing.T) {
+	var reported []error
+	tr := &transport{}
+	tr.cfg.Logger, tr.cfg.OnRefused = slog.New(slog.DiscardHandler), func(_ raft.ServerID, err error) { reported = append(reported, err) }
+	for _, err := range []error{fmt.Errorf("an RPC: %w", ErrClosed), raft.ErrTransportShutdown, errRefused} {
+		tr.refused("a", err)
+	}
+	if !slices.Equal(reported, []error{errRefused}) {
+		t.Errorf("reported %v, want only %v", reported, errRefused)
+	}
+}
