@@ -65,11 +65,16 @@ up: ## Put the agent CLIs of this user under governance: build bizra, then run `
 	$(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra ./cmd/bizra-hook ./cmd/bizra-judge
 	@bin/bizra up $(UP_FLAGS)
 
-.PHONY: test
+.PHONY: test test-main test-modules
+test: ## Run every test
+	@$(MAKE) --no-print-directory -j 2 test-main test-modules
+
 # The two slowest packages start first, so that no processor is idle at the end.
 # `make lint` runs vet. Here, it would analyse all dependencies, once for each way in which they are compiled.
-test: ## Run every test
+test-main:
 	$(GO) test -vet off -p $(TEST_PARALLEL) -timeout $(TEST_TIMEOUT) ./e2e ./sim ./...
+
+test-modules:
 	$(GO) test -C bench -vet off -timeout $(TEST_TIMEOUT) ./...
 	$(GO) test -C deploy/monitoring -vet off ./...
 	$(GO) test -C e2e/services -vet off ./...
