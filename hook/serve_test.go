@@ -88,8 +88,9 @@ func TestQuota(t *testing.T) {
 		t.Errorf("status %+v, %v", s, err)
 	}
 	i, err := h.load(itemsOf(t, h)[0].file)
-	if err != nil || time.Until(i.NotBefore) < pauseMax-time.Minute {
-		t.Errorf("the oldest record is sent again at %v, %v: want a long pause", i.NotBefore, err)
+	midnight := time.Now().Truncate(24 * time.Hour).Add(24 * time.Hour) // UTC; the quota ends then
+	if want := min(pauseMax, time.Until(midnight)) - time.Minute; err != nil || time.Until(i.NotBefore) < want {
+		t.Errorf("the oldest record is sent again at %v, %v: want a pause of at least %v", i.NotBefore, err, want)
 	}
 	if s := tell(t, h, `{"hook_event_name":"SessionStart","session_id":"s2","cwd":"/"}`); !strings.Contains(s.output.Message, "3 records") || !strings.Contains(s.output.Message, "Try again from") {
 		t.Errorf("a new session is told %+v", s)
