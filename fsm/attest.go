@@ -163,7 +163,7 @@ func (m *Machine) votedFor(c *voteCommand) (*federation.Region, RefusalReason, e
 	if !ok || c.Origin == m.cfg.Region {
 		return nil, RefusedOrigin, nil
 	}
-	if taken, err := m.locksTakenOn(c.Origin); err != nil || !taken {
+	if taken, err := locksTakenOn(m.enc, m.txn, m.head.Document, c.Origin); err != nil || !taken {
 		return nil, RefusedLocks, err
 	}
 	if needs, err := m.needsKeys(); err != nil || needs {

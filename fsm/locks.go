@@ -275,15 +275,14 @@ func (m *Machine) locksTaken() (bool, error) {
 
 // LocksTakenOn reports whether the handover is finished for an origin, so that the region may vote for it.
 func (v *View) LocksTakenOn(origin string) (bool, error) {
-	taken, err1 := v.LocksTaken()
-	pending, err2 := v.PendingOrigins()
-	return taken && !slices.Contains(pending, origin), errors.Join(err1, err2)
+	return locksTakenOn(v.enc, v.snap, v.head.Document, origin)
 }
 
-func (m *Machine) locksTakenOn(origin string) (bool, error) {
-	taken, err1 := m.locksTaken()
-	pending, err2 := pendingOrigins(m.enc, m.txn)
-	return taken && !slices.Contains(pending, origin), errors.Join(err1, err2)
+// locksTakenOn is [View.LocksTakenOn] for any state. document is the version in force.
+func locksTakenOn(e encoding, g store.Getter, document int64, origin string) (bool, error) {
+	takenUnder, err1 := locksTakenUnder(e, g)
+	pending, err2 := pendingOrigins(e, g)
+	return takenUnder == document && !slices.Contains(pending, origin), errors.Join(err1, err2)
 }
 
 // locksTakenUnder returns the version of the document under which the region last took over locks.

@@ -23,15 +23,7 @@ func TestLockOnALaterSealDoesNotStopVotes(t *testing.T) {
 	for _, z := range w.regions {
 		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, [][]byte{note}))
 	}
-	for range 10 {
-		for _, n := range w.all() {
-			n.zone.commit()
-			n.zone.applyAll()
-			n.follow("a")
-		}
-		w.deliver(func(packet) bool { return true })
-		w.tick(1000)
-	}
+	w.followAndVote("a", 1000)
 	if st := origin.nodes[0].att.Status(); st.Waiting > 0 {
 		t.Errorf("%d seals still wait for a certificate, want none; the last events:\n%s", st.Waiting, last(w.out.String(), 12))
 	}
@@ -42,17 +34,7 @@ func TestVotesForAPendingOriginAreNotRepeated(t *testing.T) {
 	w := newWorld(t, 4, 1, "a")
 	origin := w.regions["a"]
 	origin.sealed(w, 1)
-	run := func() {
-		for range 10 {
-			for _, n := range w.all() {
-				n.zone.commit()
-				n.zone.applyAll()
-				n.follow("a")
-			}
-			w.deliver(func(packet) bool { return true })
-			w.tick(attest.RetryMillis)
-		}
-	}
+	run := func() { w.followAndVote("a", attest.RetryMillis) }
 	proposed := func() int { return strings.Count(w.out.String(), "b-1: propose vote a") }
 	run()
 	first := proposed()
@@ -65,5 +47,18 @@ func TestVotesForAPendingOriginAreNotRepeated(t *testing.T) {
 	run()
 	if st := origin.nodes[0].att.Status(); st.Waiting > 0 || st.Size == 0 {
 		t.Errorf("after the handover, %d seals wait and %d entries are certified; the last events:\n%s", st.Waiting, st.Size, last(w.out.String(), 12))
+	}
+}
+
+// followAndVote runs ten rounds. In each, all nodes apply their logs, follow an origin and exchange messages, and then millis pass.
+func (w *world) followAndVote(origin string, millis int64) {
+	for range 10 {
+		for _, n := range w.all() {
+			n.zone.commit()
+			n.zone.applyAll()
+			n.follow(origin)
+		}
+		w.deliver(func(packet) bool { return true })
+		w.tick(millis)
 	}
 }
