@@ -152,8 +152,8 @@ func parseReport(version int64, text []byte) (LockReport, error) {
 // reportBytesMax limits the checkpoints and names in a report. It allows 64 bytes for a name.
 const reportBytesMax = federation.RegionsMax * (LocksReportedMax*checkpoint.NoteBytesMax + 64)
 
-// LeaverReport returns the report of the region that left the federation last. The others delete their copies of its ledger, so
-// they save the report when they adopt the document. It is empty if this region had not received the report by then.
+// LeaverReport returns the report of the region that left the federation last. A region saves it when it adopts the document,
+// because it then deletes its copy of that ledger. The report is empty if it had not arrived by then.
 func (v *View) LeaverReport() (report LockReport, err error) {
 	_, err = loadVersioned(v.enc, v.snap, leaverKey(), &report)
 	return report, err

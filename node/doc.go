@@ -8,7 +8,7 @@
 // [Node.Failed].
 //
 // The package has the configuration, the home (the node's data directory), and the adapters between the parts: the API's
-// backend, status and metrics. It has no rules of its own about proofs, peers or votes. Those are in fsm, p2p, gossip and
-// the packages under consensus.
+// backend, status and metrics. It also decides when the node is ready, which peers may submit proofs, and when the region
+// may sign. The protocols are in fsm, p2p, gossip and the packages under consensus.
 // Package node/offline works on the home of a node that is not running.
 package node

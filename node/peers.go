@@ -60,7 +60,7 @@ func (n *Node) readRaftPeers() (p2p.RaftPeers, bool) {
 			}
 		}
 	}
-	// A voter that an operator added may lead before this node has the new configuration.
+	// Include the voters that the ledger lists. A new voter can become the leader before this node's Raft configuration has it.
 	voters = append(voters, n.desiredVoterIDs()...)
 	return p2p.NewRaftPeers(voters, others), len(voters) > 0
 }

@@ -23,7 +23,7 @@ func note(t *testing.T, fed *testfed.Federation, signer string, size int64, fork
 	return signed
 }
 
-// copyOf stands for a copy of one fork with a number of entries.
+// copyOf returns the function inCopy for a copy that has the first size entries of a fork.
 func copyOf(fork byte, size int64) func(*checkpoint.Checkpoint) bool {
 	return func(c *checkpoint.Checkpoint) bool { return c.Root[0] == fork && c.Size <= size }
 }

@@ -102,8 +102,8 @@ func (v *Versions) leadsUpgrade(s outcome.StateVersionStatus) bool {
 	return s.InForce > 0 && s.Known > s.InForce && r != nil && r.IsLeader()
 }
 
-// outdated lists the nodes of the region that do not know a state version. It adds other regions if so many of them
-// do not know it that there would be no quorum for this region's seals.
+// outdated lists the nodes of the region that do not know a state version. It also lists the outdated regions, if the
+// remaining ones are too few to certify this region's seals.
 func (v *Versions) outdated(version int64, regions map[string]int64) (list []string) {
 	for id, known := range v.ofPeers() {
 		if known < version {

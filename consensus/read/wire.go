@@ -23,8 +23,8 @@ type request struct {
 	Version uint8 `cbor:"1,keyasint"`
 	// Size is the size of the prefix whose root is wanted; 0 means all entries.
 	Size int64 `cbor:"2,keyasint,omitempty"`
-	// Applied allows any voter to answer, with the entries that it has applied. They are committed, but newer ones
-	// may be missing.
+	// Applied lets a voter answer even if it does not lead. It answers from the entries that it has applied, so the
+	// newest committed ones may be missing.
 	Applied bool `cbor:"3,keyasint,omitempty"`
 }
 
@@ -36,7 +36,7 @@ type response struct {
 	Root     []byte `cbor:"5,keyasint,omitempty"` // of the first Size entries
 }
 
-// Serve answers the requests of other nodes. raft is the same function as [Reader.Raft].
+// Serve answers the requests of other nodes. raft returns this node's Raft, or nil while the node is a member.
 func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 	limits := p2p.Limits{RequestBytesMax: 1 << 10, ResponseBytesMax: 1 << 10, Timeout: callTimeout, PerPeerMax: 64, PerPeerBurst: 64}
 	return p2p.Serve(h, a, p2p.ProtocolRead, limits, func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
@@ -53,7 +53,7 @@ func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
 	}
 	p, err := ownPrefix(ctx, raft, req)
 	if err != nil {
-		return &response{Leader: string(raft.LeaderID())}, nil //nolint:nilerr // the answer says that this node does not lead
+		return &response{Leader: string(raft.LeaderID())}, nil //nolint:nilerr // Answered is false, so the caller asks the leader instead
 	}
 	return &response{Total: p.Total, Answered: true, Size: p.Size, Root: p.Root[:]}, nil
 }
