@@ -125,6 +125,8 @@ func (s *server) check(r *http.Request, w *httptest.ResponseRecorder) {
 	switch media {
 	case client.MediaNDJSON:
 		texts = slices.Collect(bytes.Lines(w.Body.Bytes()))
+	case client.MediaEvents:
+		texts = eventObjects(w.Body.String())
 	case client.MediaJSON, client.MediaProblem:
 	default:
 		texts = [][]byte{[]byte(`""`)}
@@ -134,6 +136,22 @@ func (s *server) check(r *http.Request, w *httptest.ResponseRecorder) {
 			s.differs("%s: %.1000s differs from openapi.json: %v", r.URL, text, err)
 		}
 	}
+}
+
+// eventObjects returns each event of a stream as openapi.json describes it: a JSON object of its fields.
+func eventObjects(stream string) (texts [][]byte) {
+	for event := range strings.SplitSeq(stream, "\n\n") {
+		fields := map[string]string{}
+		for line := range strings.SplitSeq(event, "\n") {
+			name, value, _ := strings.Cut(line, ": ")
+			fields[name] = value
+		}
+		if fields["data"] != "" { // otherwise it is a comment, or sets the id or the delay
+			text, _ := json.Marshal(fields)
+			texts = append(texts, text)
+		}
+	}
+	return texts
 }
 
 // described compares a response with its schema in openapi.json.
