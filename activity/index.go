@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	formVersion  = 4                // version of the tables; an index with another one is rebuilt
+	formVersion  = 5                // version of the tables; an index with another one is rebuilt
 	readersMax   = 2                // concurrent searches; few, so that a voter has time for its work
 	busyTimeout  = 10 * time.Second // wait for the lock of another process
 	searchWithin = 5 * time.Second
@@ -40,11 +40,13 @@ CREATE TABLE calls (
 	call     TEXT NOT NULL,       -- JSON of client.Call
 	entry    INTEGER,             -- index in the ledger
 	record   TEXT,                -- id in the log of the machine
+	line     TEXT,                -- time and id of the call in that log, until the line is joined with its proof
 	head     INTEGER,             -- first 8 bytes of the session's head on which its result builds, until that is known
 	awaits   INTEGER              -- the same of what an approval would name, while the call waits
 );
 CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;
 CREATE INDEX calls_record ON calls (record) WHERE record IS NOT NULL;
+CREATE INDEX calls_line ON calls (line) WHERE line IS NOT NULL;
 CREATE INDEX calls_head ON calls (head) WHERE head IS NOT NULL;
 CREATE INDEX calls_awaits ON calls (awaits) WHERE awaits IS NOT NULL;
 CREATE VIRTUAL TABLE words USING fts5 (facets, text, content='', contentless_delete=1, prefix='1 2');

@@ -253,7 +253,7 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 		Command: text(data, "input", "command"), Effects: effect.Read(pci.ReadObject(data)), Result: text(meta, "result")}}
 	r.Tool, r.Session = cmp.Or(r.Tool, text(data, "operation")), cmp.Or(r.Session, text(data, "session"))
 	r.Person = cmp.Or(ownerOf(v, r.AgentID), r.Person) // the name in the proof is only the agent's claim
-	r.TookMillis = number(meta, "took_ms")
+	r.TookMillis, r.Line = number(meta, "took_ms"), LineKey(text(meta, "at"), text(meta, "log", "id"))
 	r.decide(&receipt, data, to)
 	r.ApprovedBy = ownerOf(v, r.Approver)
 	w.score(&receipt)
@@ -266,7 +266,7 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 			r.Used = text(data, "approval")
 		}
 	}
-	if mine := w.FindProof(e.Index, r.Digest); mine != nil { // the log of this machine was read first
+	if mine := cmp.Or(w.FindProof(e.Index, r.Digest), w.otherHalf(r)); mine != nil { // the log of this machine was read first
 		return w.Change(mine, func(m *Row) { m.addProof(r) })
 	}
 	return w.Add(time.UnixMilli(e.TimeMillis), r)
@@ -338,7 +338,7 @@ func timeText(millis int64) string {
 
 // addProof adds the information from the ledger to a call from this machine's log.
 func (r *Row) addProof(of *Row) {
-	r.Entry, r.Digest, r.Head = of.Entry, of.Digest, of.Head
+	r.Entry, r.Digest, r.Head, r.Line = of.Entry, of.Digest, of.Head, ""
 	r.AgentID, r.Session = cmp.Or(of.AgentID, r.AgentID), cmp.Or(of.Session, r.Session)
 	r.Result, r.Awaits = cmp.Or(of.Result, r.Result), cmp.Or(of.Awaits, r.Awaits)
 	if r.Approver == client.ApprovalSigned || r.Approver == "" {

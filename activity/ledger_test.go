@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/activity"
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/client/testnode"
 	"github.com/bizra/bizra/fsm/effect"
@@ -132,6 +133,61 @@ func TestNobodyPassesForAnother(t *testing.T) {
 	if a, err := c.Calls("").List(t.Context(), client.ActivityQuery{}); err != nil || a.Calls[0].Person != "eve" {
 		t.Errorf("the call is %+v (%v), want that eve answers for it", a, err)
 	}
+}
+
+// TestLineAndProofAreOneCall: the index gets a call from the machine's log and from the ledger, and the log does not name the entry yet.
+func TestLineAndProofAreOneCall(t *testing.T) {
+	n, c := startNode(t)
+	key, err := pci.GenerateKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	signer := client.Sender{Key: key, AgentID: "ada.codex"}
+	if _, err := c.OpenSession(t.Context(), "s1", signer); err != nil {
+		t.Fatal(err)
+	}
+	x, err := activity.Open(t.Context(), filepath.Join(n.Home(), node.FileActivity))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer x.Close()
+	at := time.Now().UTC().Format(time.RFC3339)
+	readLine := func(id, agentID string) {
+		t.Helper()
+		if err := x.Write(t.Context(), func(w *activity.Writer) error {
+			row := &activity.Row{Record: id, Line: activity.LineKey(at, id), Call: client.Call{AgentID: agentID, Decision: client.CallStopped, Rule: id}}
+			return errors.Join(w.Add(time.Now(), row), w.JoinProof(id))
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	prove := func(id string) {
+		t.Helper()
+		home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
+		data, err := pci.FromGo(map[string]any{"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
+			"input": map[string]any{"tool": "Bash"}, "effects": []any{home.Members()},
+			"meta": map[string]any{"description": "A call of a test.", "at": at, "log": map[string]any{"id": id}}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		proof, err := c.Complete(t.Context(), &client.Payload{Action: "session.transition", Data: data}, signer)
+		if err == nil {
+			_, err = c.Submit(t.Context(), proof.Submission())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	readLine("line-first", signer.AgentID)
+	prove("line-first")
+	prove("proof-first")
+	expect(t, c, []string{"stopped home-or-system", "stopped line-first"})
+	readLine("proof-first", signer.AgentID)
+	expect(t, c, []string{"stopped proof-first", "stopped line-first"})
+
+	readLine("of-another-agent", "bob.codex")
+	prove("of-another-agent")
+	expect(t, c, []string{"stopped home-or-system", "stopped of-another-agent", "stopped proof-first", "stopped line-first"})
 }
 
 func startNode(t *testing.T) (*testnode.Node, *client.Client) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -22,12 +23,24 @@ import (
 type Row struct {
 	client.Call
 	Record string `json:"record,omitempty"` // id in the machine's log
+	Line   string `json:"line,omitempty"`   // see [LineKey]; empty once the row has both the log's line and the proof
 	Head   string `json:"head,omitempty"`   // session head on which the call's result will build; empty after the result
 	Awaits string `json:"awaits,omitempty"` // call id that an approval would have; empty unless the call waits for one, or to be repeated
 
 	Granted bool   `json:"granted,omitempty"` // approved, but not repeated yet
 	Used    string `json:"-"`                 // call id of the signed approval that this attempt used
 }
+
+// LineKey returns the key that a line in a machine's log shares with its proof, or "" without an id.
+// It begins with the call's time, so that new keys are appended to SQLite's index.
+func LineKey(at, id string) string {
+	if id == "" {
+		return ""
+	}
+	return words.Clip(at+" "+id, lineKeyMax)
+}
+
+const lineKeyMax = 64 // bytes; the sender of a proof chooses both parts
 
 // Writer changes the index in a transaction. It is only valid during [Index.Write].
 //
@@ -144,6 +157,15 @@ func (w *Writer) FindProof(entry int64, digest string) *Row {
 	return w.find(`WHERE entry = ? AND call ->> 'digest' = ?`, entry, digest)
 }
 
+// otherHalf returns the row with the proof of a log line, or the row with the log line of a proof. It returns nil if there is none.
+// The agent must match too, because another agent could name the same line in its proof.
+func (w *Writer) otherHalf(r *Row) *Row {
+	if r == nil || r.Line == "" {
+		return nil
+	}
+	return w.find(`WHERE line = ? AND agent = ? AND (entry IS NULL) = ?`, r.Line, r.AgentID, r.Entry != nil)
+}
+
 // short returns the first 8 bytes of a hash, or nil if there is none.
 func short(hash string) any {
 	var b [8]byte
@@ -215,8 +237,8 @@ func (w *Writer) save(r *Row) error {
 	}
 	text, err := json.Marshal(r)
 	w.err = cmp.Or(w.err, err)
-	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, ?, ?)`,
-		r.Number, r.AgentID, r.Decision, string(text), r.Entry, sql.NullString{String: r.Record, Valid: r.Record != ""}, short(r.Head), short(r.Awaits))
+	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?)`,
+		r.Number, r.AgentID, r.Decision, string(text), r.Entry, r.Record, r.Line, short(r.Head), short(r.Awaits))
 	w.count(&r.Call, 1)
 	return w.err
 }
@@ -269,6 +291,16 @@ func (w *Writer) Join(r *Row, entry int64, digest, session string) error {
 		w.remove(ledger)
 	}
 	return w.Change(r, func(r *Row) { r.addProof(ledger) })
+}
+
+// JoinProof merges the call with an id in the machine's log and the proof that names it, if the index has both.
+// The log names the entry only some time after the ledger has it. Until then, the call would be listed twice.
+func (w *Writer) JoinProof(id string) error {
+	r := w.FindRecord(id)
+	if proof := w.otherHalf(r); proof != nil {
+		return w.Join(r, *proof.Entry, proof.Digest, proof.Session)
+	}
+	return w.err
 }
 
 // remove deletes a call.

@@ -26,12 +26,21 @@ func Read(ctx context.Context, x *activity.Index, h *hook.Home) error {
 		lines = 0
 		err := x.Write(ctx, func(w *activity.Writer) error {
 			from := w.Place(place)
+			var added []string
 			next, err := h.ReadLog(from, linesAtATime, func(r *hook.Record) error {
 				lines++
+				if r.At != "" {
+					added = append(added, r.ID)
+				}
 				return add(w, h, host, r)
 			})
 			if err != nil || next == from {
 				return err
+			}
+			for _, id := range added {
+				if err := w.JoinProof(id); err != nil {
+					return err
+				}
 			}
 			return w.SetPlace(place, next)
 		})
@@ -49,7 +58,7 @@ func add(w *activity.Writer, h *hook.Home, host string, r *hook.Record) error {
 			return nil //nolint:nilerr // another program wrote the line, or the file is read again after a change
 		}
 		// Only the first line is in the proof, so later lines cannot change these fields.
-		row := &activity.Row{Record: r.ID, Awaits: r.Awaits, Call: client.Call{
+		row := &activity.Row{Record: r.ID, Line: activity.LineKey(r.At, r.ID), Awaits: r.Awaits, Call: client.Call{
 			At: r.At, AgentID: h.Config.Name + "." + r.Agent, Agent: r.Agent, Subagent: r.SubagentType, Person: h.Config.Person, Host: host,
 			Folder: r.Folder, Project: r.Project, Tool: r.Tool, Command: r.Command, Effects: r.Effects, Main: r.Main, Rule: r.Rule, Message: r.Message, Part: r.Part}}
 		if r.Approval != hook.ApprovalClick {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -76,6 +77,9 @@ func openLocalCalls(ctx context.Context) (*localCalls, error) {
 // List lists the calls that a query selects.
 func (l *localCalls) List(ctx context.Context, q client.ActivityQuery) (*client.Activity, error) {
 	found, err := searchFresh(ctx, l, q, l.Index.List)
+	if err == nil && slices.ContainsFunc(found.Calls, func(c client.Call) bool { return onlyInLedger(&c) }) {
+		found, err = searchFresh(ctx, l, q, l.Index.List) // the call may have been made after the log was read
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -98,9 +102,13 @@ const entryPrefix = "entry-"
 
 // nameEntry renames a call whose id is the index of its entry, because `bizra log show 5` means the fifth newest call.
 func nameEntry(c *client.Call) {
-	if c.Entry != nil && c.ID == strconv.FormatInt(*c.Entry, 10) {
+	if onlyInLedger(c) {
 		c.ID = entryPrefix + c.ID
 	}
+}
+
+func onlyInLedger(c *client.Call) bool {
+	return c.Entry != nil && c.ID == strconv.FormatInt(*c.Entry, 10)
 }
 
 // Agents lists the agents whose calls a query selects.
