@@ -175,6 +175,12 @@ linters:
               desc: imports run downwards only
             - pkg: github.com/bizra/bizra/sim
               desc: only the simulator's command knows the simulator
+        layer-node-parts:
+          list-mode: lax
+          files: ["${config-path}/node/*/*.go", "!$test"]
+          deny:
+            - pkg: github.com/bizra/bizra/node$
+              desc: package node assembles these parts, so they cannot import it
         layer-api:
           list-mode: lax
           files: ["${config-path}/api/**"]

@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/client/testnode"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -89,12 +89,12 @@ func TestCallsOfALedger(t *testing.T) {
 	expect(t, c, want)
 	// If the index is deleted, it is rebuilt from the ledger.
 	for _, suffix := range []string{"", "-wal", "-shm"} {
-		if err := os.Remove(filepath.Join(n.Home(), node.FileActivity+suffix)); err != nil {
+		if err := os.Remove(filepath.Join(n.Home(), home.FileActivity+suffix)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	expect(t, c, want)
-	if _, err := os.Stat(filepath.Join(n.Home(), node.FileActivity)); err != nil {
+	if _, err := os.Stat(filepath.Join(n.Home(), home.FileActivity)); err != nil {
 		t.Error(err)
 	}
 }

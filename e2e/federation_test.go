@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/workload"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -116,20 +116,20 @@ func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	t.Helper()
 	stolen.Stop()
 	show(fmt.Sprintf("# A thief signs another root with the keys in %s, and sends it to %s.", stolen.Home, to.Name))
-	home, err := node.OpenHome(stolen.Home)
+	h, err := home.Open(stolen.Home)
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, _ := certified(t, speaker, home.Document, 1)
+	c, _ := certified(t, speaker, h.Document, 1)
 	c.Root = sha256.Sum256(c.Root[:])
-	forged, err1 := checkpoint.Sign(c, home.Keys.Log)
+	forged, err1 := checkpoint.Sign(c, h.Keys.Log)
 	address, err2 := p2p.ParseAddress(to.Ready.Address)
-	host, err3 := p2p.NewHost(p2p.Config{Key: home.NodeKey})
+	host, err3 := p2p.NewHost(p2p.Config{Key: h.NodeKey})
 	if err := errors.Join(err1, err2, err3); err != nil {
 		t.Fatal(err)
 	}
-	message := attest.Message{Kind: attest.KindCheckpoint, Document: home.Document.Version, Payload: forged}
-	request := &attest.Exchange{Version: 1, Region: c.Region(), Document: home.Document.Version, Messages: [][]byte{message.Encode()}}
+	message := attest.Message{Kind: attest.KindCheckpoint, Document: h.Document.Version, Payload: forged}
+	request := &attest.Exchange{Version: 1, Region: c.Region(), Document: h.Document.Version, Messages: [][]byte{message.Encode()}}
 	var response attest.Exchange
 	err = errors.Join(host.Connect(t.Context(), address), p2p.CallLimit(t.Context(), host, address.ID, p2p.ProtocolAttest, attest.ExchangeBytesMax+32<<10, request, &response), host.Close())
 	if err != nil || !slices.Equal(response.Evidence, []string{c.Region()}) {

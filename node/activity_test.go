@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -36,7 +37,7 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 	}))
 	defer receiver.Close()
 	dir := testfed.New(1, 1, testfed.DefaultRules, testfed.Open).Home(t, "a", 0)
-	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Activity: filepath.Join(dir, FileActivity), Logs: otlp.Receiver{URL: receiver.URL}, Version: "test"})
+	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Activity: filepath.Join(dir, home.FileActivity), Logs: otlp.Receiver{URL: receiver.URL}, Version: "test"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testagent"
 	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/node/home"
 )
 
 // TestRegionKeysInAnAgent: an SSH agent holds the region's keys. The region commits proofs even if the agent fails,
@@ -21,8 +22,8 @@ import (
 func TestRegionKeysInAnAgent(t *testing.T) {
 	fed := testfed.New(1, 1, testfed.DefaultRules, testfed.Open)
 	dir := fed.Home(t, "a", 0)
-	for name, key := range map[string]string{FileLogKey: testagent.PublicLine(fed.LogKeys["a"]), FileCosignKey: testagent.PublicLine(fed.Cosign["a"])} {
-		if err := errors.Join(os.Remove(filepath.Join(dir, name)), write(dir, name, key)); err != nil {
+	for name, key := range map[string]string{home.FileLogKey: testagent.PublicLine(fed.LogKeys["a"]), home.FileCosignKey: testagent.PublicLine(fed.Cosign["a"])} {
+		if err := errors.Join(os.Remove(filepath.Join(dir, name)), os.WriteFile(filepath.Join(dir, name), []byte(key), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 	}

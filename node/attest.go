@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/consensus/certcache"
 	"github.com/bizra/bizra/consensus/certificate"
 	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
@@ -41,7 +42,7 @@ func (n *Node) startAttest(r *region.Region) error {
 	d, err := drive.New(drive.Config{
 		Attest: attest.Config{Region: own, Document: doc, Views: attestViews{n}, Signer: &attest.Keys{Region: name, Open: n.signingKeys},
 			Open: n.cfg.Memo.OpenStatement},
-		SlowKeys: n.keysInAgent, Host: n.host, Access: n.access, Leading: r.IsLeader, LeaderCheckEvery: n.leaderCheckEvery(),
+		SlowKeys: func() bool { return n.home.KeysInAgent(n.Document()) }, Host: n.host, Access: n.access, Leading: r.IsLeader, LeaderCheckEvery: n.leaderCheckEvery(),
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := r.Attest(ctx, command)
 			return err
@@ -193,4 +194,11 @@ func (n *Node) startCertificatePoll() {
 		}
 		return periodic.Vary(certificatesInterval)
 	})
+}
+
+func (n *Node) regionKeys() (link.RegionKeys, error) { return n.home.RegionKeys(n.Document()) }
+
+func (n *Node) cosignKey() (pci.Signer, error) {
+	keys, err := n.regionKeys()
+	return keys.Cosign, err
 }

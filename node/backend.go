@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -147,7 +148,7 @@ func (n *Node) NotReady() string {
 		if !open || !s.Following {
 			if err := n.checkInvitation(); err != nil {
 				return "the region refuses this member: " + err.Error() +
-					". Ask an operator for a new invitation (`bizra federation invite --node-key`), save it as " + FileInvitation + " in the node's home and start the node again"
+					". Ask an operator for a new invitation (`bizra federation invite --node-key`), save it as " + home.FileInvitation + " in the node's home and start the node again"
 			}
 			return "this member does not follow a node of its region yet"
 		}

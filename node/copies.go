@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
@@ -20,13 +19,11 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 )
 
 const (
-	folderCopies = "copies" // a voter's copies of the ledgers of other regions
-	// copySuffix makes the folder name safe if the name of a region consists of dots.
-	copySuffix = ".copy"
 	// copiesCacheBytes is shared by the stores of all copies. Each gets at least copyCacheBytesLeast.
 	copiesCacheBytes    = 64 << 20
 	copyCacheBytesLeast = 2 << 20
@@ -100,14 +97,8 @@ func (n *Node) votersLeaderFirst() []peer.ID {
 	return ids
 }
 
-func (n *Node) copyFolder(region string) string { return n.home.Path(CopyFolder(n.Document(), region)) }
-
-// CopyFolder returns the folder of a region's copy. Each generation has its own, because it has another ledger.
-func CopyFolder(d *federation.Document, region string) string {
-	if r, ok := d.Region(region); ok && r.Generation > 0 {
-		return filepath.Join(folderCopies, fmt.Sprintf("%s@%d%s", region, r.Generation, copySuffix))
-	}
-	return filepath.Join(folderCopies, region+copySuffix)
+func (n *Node) copyFolder(region string) string {
+	return n.home.Path(home.CopyFolder(n.Document(), region))
 }
 
 // restartCopies starts to copy the regions of a new federation document, if it has other regions than the last one.
@@ -125,7 +116,7 @@ func (n *Node) restartCopies(was *federation.Document) {
 	now := n.Document()
 	for i := range was.Regions {
 		name := was.Regions[i].Name
-		if folder := CopyFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
+		if folder := home.CopyFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
 			n.certificates.Forget(name)
 			if err := n.cfg.Env.RemoveStore(n.home.Path(folder)); err != nil {
 				n.log.Warn("cannot remove the copy of a ledger that has ended", "region", name, "error", err)

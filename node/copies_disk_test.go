@@ -1,4 +1,4 @@
-package node_test
+package node
 
 import (
 	"errors"
@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/testfed"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
 )
@@ -20,11 +20,11 @@ import (
 func TestVotersCopyTheOtherRegions(t *testing.T) {
 	fed := testfed.New(2, 1, testfed.Open)
 	homeA, homeB := fed.Home(t, "a", 0), fed.Home(t, "b", 0)
-	a := node.StartNode(t, homeA)
-	defer func() { node.CloseNode(t, a) }()
-	b := node.StartNode(t, homeB, a.Addresses()...)
-	node.AwaitReady(t, a)
-	node.AwaitReady(t, b)
+	a := startNode(t, homeA)
+	defer func() { closeNode(t, a) }()
+	b := startNode(t, homeB, a.Addresses()...)
+	awaitReady(t, a)
+	awaitReady(t, b)
 	agent, opened := fed.Agent("alice", 0), 0
 	submit := func() int64 {
 		t.Helper()
@@ -41,24 +41,24 @@ func TestVotersCopyTheOtherRegions(t *testing.T) {
 		return func(r client.RegionStatus) bool { return r.Following && r.Size >= size && r.LagEntries == 0 }
 	}
 	size := submit()
-	st := node.AwaitRegion(t, b, "b has a's entries", has(size))
+	st := awaitRegion(t, b, "b has a's entries", has(size))
 	if st.Region != "a" || st.Reason != "" || st.Blamed != "" || st.AgeMillis > 10_000 {
 		t.Errorf("status: %+v", st)
 	}
-	node.AwaitRegion(t, a, "a has b's entries, though b dialled", has(1))
+	awaitRegion(t, a, "a has b's entries, though b dialled", has(1))
 	whole, err := b.Status()
 	if err != nil || len(whole.Regions) != 1 {
 		t.Fatalf("%+v, %v", whole, err)
 	}
 
-	node.CloseNode(t, b)
+	closeNode(t, b)
 	size = submit()
-	b = node.StartNode(t, homeB, a.Addresses()...)
-	node.AwaitRegion(t, b, "b has caught up", has(size))
-	if st := b.RegionStatus()[0]; st.Rebuilt != 0 {
+	b = startNode(t, homeB, a.Addresses()...)
+	awaitRegion(t, b, "b has caught up", has(size))
+	if st := b.regionStatus()[0]; st.Rebuilt != 0 {
 		t.Errorf("a sound copy was begun anew: %+v", st)
 	}
-	node.CloseNode(t, b)
+	closeNode(t, b)
 	report, err := offline.FsckCopy(t.Context(), homeB, "a", t.TempDir(), func(string, int64, int64) {})
 	if err != nil || report.Entries != size {
 		t.Errorf("fsck of the copy: %+v, %v", report, err)
@@ -69,7 +69,7 @@ func TestVotersCopyTheOtherRegions(t *testing.T) {
 		}
 	}
 
-	folder := filepath.Join(homeB, node.CopyFolder(fed.Document, "a"))
+	folder := filepath.Join(homeB, home.CopyFolder(fed.Document, "a"))
 	tables, err := filepath.Glob(filepath.Join(folder, "MANIFEST-*"))
 	if err != nil || len(tables) == 0 {
 		t.Fatalf("%s holds no store: %v", folder, err)
@@ -79,16 +79,16 @@ func TestVotersCopyTheOtherRegions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	b = node.StartNode(t, homeB, a.Addresses()...)
-	if st := node.AwaitRegion(t, b, "b has copied a anew", has(size)); st.Rebuilt != 1 {
+	b = startNode(t, homeB, a.Addresses()...)
+	if st := awaitRegion(t, b, "b has copied a anew", has(size)); st.Rebuilt != 1 {
 		t.Errorf("a damaged copy was used: %+v", st)
 	}
 
 	// If attestation cannot read a copy, the copy is checked and the node continues.
 	reading := b.ReadCopy("a", func(*fsm.View) error { return errors.New("checksum mismatch") })
 	size = submit()
-	if st := node.AwaitRegion(t, b, "b follows on", has(size)); reading != nil || st.Rebuilt != 1 || b.Failure() != nil {
+	if st := awaitRegion(t, b, "b follows on", has(size)); reading != nil || st.Rebuilt != 1 || b.Failure() != nil {
 		t.Errorf("%v, %v: %+v", reading, b.Failure(), st)
 	}
-	node.CloseNode(t, b)
+	closeNode(t, b)
 }

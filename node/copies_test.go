@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/node/home"
 )
 
 func startNode(t *testing.T, dir string, join ...string) *Node {
@@ -56,7 +57,7 @@ func TestAFederationOfOneRegionCopiesNothing(t *testing.T) {
 		t.Error("there are copies of no region")
 	}
 	closeNode(t, n)
-	if _, err := os.Stat(filepath.Join(dir, folderCopies)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(dir, home.FolderCopies)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a folder for copies: %v", err)
 	}
 }
@@ -75,15 +76,6 @@ func TestWhichCopiesAreDiscarded(t *testing.T) {
 	} {
 		if got := errors.Is(copyOpenError(c.err), follow.ErrCopyUnusable); got != c.discard || !errors.Is(copyOpenError(c.err), c.err) {
 			t.Errorf("%s: discarded %v", name, got)
-		}
-	}
-}
-
-// The name of a region must not work as a path, even with dots.
-func TestCopiesStayInTheirFolder(t *testing.T) {
-	for _, region := range []string{".", "..", "...", "eu"} {
-		if got := filepath.Dir(CopyFolder(testfed.New(1, 1).Document, region)); got != folderCopies {
-			t.Errorf("the copy of %q is in %q", region, got)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package node_test
+package node
 
 import (
 	"bytes"
@@ -13,13 +13,12 @@ import (
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/node"
 )
 
 // If there is too little free space, this must show in the answer to a proof, in the status and in the metrics.
 func TestLowDiskIsShown(t *testing.T) {
-	dir, fed := node.NewHome(t)
-	n, err := node.Start(t.Context(), node.Config{Home: dir, HTTP: "127.0.0.1:0", Raft: region.Config{DiskFreeMin: 1 << 50,
+	dir, fed := newHome(t)
+	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Raft: region.Config{DiskFreeMin: 1 << 50,
 		FreeSpace: func(string) (region.Space, error) { return region.Space{Bytes: 1 << 30, Files: 1 << 20}, nil }}})
 	if err != nil {
 		t.Fatal(err)
@@ -29,7 +28,7 @@ func TestLowDiskIsShown(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	node.AwaitReady(t, n)
+	awaitReady(t, n)
 	k := &keeper{t: t, n: n, agent: fed.Operator("a", 0)}
 	proof := k.sign("agent.register", map[string]any{"region": "a", "agent_id": "x", "agent_type": "PAT",
 		"public_key": "00", "owner": "o"}, "")

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/gossip/members"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -25,7 +26,7 @@ import (
 // Two things are not in Env: Config.Raft.OpenLog opens Raft's log, and Raft's other files are always in the home.
 type Env interface {
 	// OpenHome reads and locks the home of a node that is about to run.
-	OpenHome(dir string) (*Home, error)
+	OpenHome(dir string) (*home.Home, error)
 	// NewHost connects the node to its network.
 	NewHost(cfg p2p.Config) (host.Host, error)
 	// OpenStore opens the store in a directory, or creates it.
@@ -33,7 +34,7 @@ type Env interface {
 	// RemoveStore removes a store if it exists.
 	RemoveStore(dir string) error
 	// BookPath returns the file of the address book, or "" to keep it in memory.
-	BookPath(home *Home) string
+	BookPath(h *home.Home) string
 	// Registry returns the registry for the node's metrics. Nodes with the same registry share them.
 	Registry() *prometheus.Registry
 	// Wall returns the time of the wall clock, which may be wrong. Delays always use package time.
@@ -68,13 +69,13 @@ func OSEnv() Env { return osEnv{} }
 
 type osEnv struct{}
 
-func (osEnv) OpenHome(dir string) (*Home, error)        { return LockHome(dir) }
+func (osEnv) OpenHome(dir string) (*home.Home, error)   { return home.Lock(dir) }
 func (osEnv) NewHost(cfg p2p.Config) (host.Host, error) { return p2p.NewHost(cfg) }
 
 func (osEnv) RemoveStore(dir string) error   { return os.RemoveAll(dir) }
 func (osEnv) Registry() *prometheus.Registry { return prometheus.NewRegistry() }
 func (osEnv) Wall() time.Time                { return time.Now() }
-func (osEnv) BookPath(home *Home) string     { return home.Path(FilePeers) }
+func (osEnv) BookPath(h *home.Home) string   { return h.Path(home.FilePeers) }
 
 func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {

@@ -115,7 +115,7 @@ func (n *Node) attestationStatus(s *client.Status) error {
 	isVoter := n.region.Load() != nil // members never sign
 	if _, err := n.regionKeys(); isVoter && err != nil {
 		a.Unsigned = err.Error()
-	} else if isVoter && n.keysInAgent() {
+	} else if isVoter && n.home.KeysInAgent(n.Document()) {
 		a.Unsigned = st.Unsigned // only signing shows whether the SSH agent works
 	}
 	s.Local = n.localStatus()

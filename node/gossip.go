@@ -32,7 +32,7 @@ func (n *Node) startGossip() (err error) {
 	if err != nil {
 		return err
 	}
-	n.closers.add(n.gossip.router.Close)
+	n.closers.Add(n.gossip.router.Close)
 	r := n.gossip.router
 	r.Handle(gossip.Checkpoints, n.attestHandler(attest.KindCheckpoint))
 	r.Handle(gossip.Votes, n.attestHandler(attest.KindCosignature, attest.KindRefusal))
@@ -45,7 +45,7 @@ func (n *Node) startGossip() (err error) {
 	if err != nil {
 		return err
 	}
-	n.closers.add(n.gossip.members.Close)
+	n.closers.Add(n.gossip.members.Close)
 	r.Start()
 	n.gossip.members.Start()
 	return nil

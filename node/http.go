@@ -58,7 +58,7 @@ func (n *Node) startHTTP() (err error) {
 	}
 	streams := p2p.NewListener(n.host.ID())
 	// Each HTTP connection over libp2p is a stream, which is open as long as the client wants.
-	n.closers.add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP, p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 16}, streams.Handle).Close)
+	n.closers.Add(p2p.ServeStream(n.host, n.access, p2p.ProtocolHTTP, p2p.Limits{ConcurrentMax: 1024, PerPeerMax: 16}, streams.Handle).Close)
 	var served sync.WaitGroup
 	serve := func(run func() error) {
 		served.Go(func() {
@@ -73,7 +73,7 @@ func (n *Node) startHTTP() (err error) {
 	} else {
 		serve(func() error { return n.api.Serve(n.listen) })
 	}
-	n.closers.add(func() error {
+	n.closers.Add(func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), requestsGrace)
 		defer cancel()
 		err := n.api.Shutdown(ctx)
@@ -151,9 +151,9 @@ func (n *Node) startActivity() (*activity.Index, error) {
 		n.log.Error("the node runs without its index of calls: correct the cause and restart the node", "error", err)
 		return nil, nil //nolint:nilnil // the index is not worth stopping a voter
 	}
-	n.closers.add(x.Close)
+	n.closers.Add(x.Close)
 	var work sync.WaitGroup
-	n.closers.add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
+	n.closers.Add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
 	work.Go(func() {
 		last := ""
 		x.Follow(n.ctx, n.state, func(err error) {

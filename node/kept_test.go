@@ -1,4 +1,4 @@
-package node_test
+package node
 
 import (
 	"archive/tar"
@@ -22,7 +22,6 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/testfed"
-	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
 )
@@ -77,7 +76,7 @@ func TestKeptHomes(t *testing.T) {
 // keeper is a node with a kept home, and its agent.
 type keeper struct {
 	t     *testing.T
-	n     *node.Node
+	n     *Node
 	agent *testfed.Sender
 }
 
@@ -117,21 +116,21 @@ func (k *keeper) step(session, to, head string) fsm.Receipt {
 	return k.submit(k.sign("session.transition", data, head))
 }
 
-func startKept(t *testing.T, home string) *node.Node {
+func startKept(t *testing.T, home string) *Node {
 	t.Helper()
-	n, err := node.Start(t.Context(), node.Config{Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"},
+	n, err := Start(t.Context(), Config{Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"},
 		Raft: region.Config{SnapshotEntries: 60, TrailingEntries: 20, SealInterval: 100 * time.Millisecond}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	node.AwaitReady(t, n)
+	awaitReady(t, n)
 	return n
 }
 
 // makeKept runs a voter and stores its home. The home has sessions in several states, branches, merges,
 // and a snapshot that truncated the log.
 func makeKept(t *testing.T, archive string) {
-	home, fed := node.NewHome(t)
+	home, fed := newHome(t)
 	k := &keeper{t: t, n: startKept(t, home), agent: fed.Operator("a", 0)}
 	facts := kept{AgentID: "agent-1", Session: "kept"}
 	agent := fed.Agent(facts.AgentID, 0)
@@ -146,7 +145,7 @@ func makeKept(t *testing.T, archive string) {
 		}
 		return r
 	}
-	for i := 0; k.n.LedgerSize() < keptEntries; i++ {
+	for i := 0; k.n.ledgerSize() < keptEntries; i++ {
 		id := fmt.Sprintf("s-%d", i)
 		r := open(id)
 		for _, to := range []string{"active", "computing", "validated", "committed", "active"}[:1+i%5] {

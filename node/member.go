@@ -7,11 +7,12 @@ import (
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/member"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node/home"
 )
 
 func (n *Node) startMember() error {
 	ctx, cancel := context.WithCancel(n.ctx)
-	dir, own := n.home.Path(FolderFollow), n.home.Identity.Region
+	dir, own := n.home.Path(home.FolderFollow), n.home.Identity.Region
 	err := n.member.Open(ctx, member.Config{
 		Open:   func() (member.State, error) { return n.state.openMember(dir) },
 		Remove: func() error { return n.cfg.Env.RemoveStore(dir) },

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,15 +32,17 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/gossip"
+	"github.com/bizra/bizra/internal/closers"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/trace"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 )
 
 // Node is a running node.
 type Node struct {
 	cfg      Config
-	home     *Home
+	home     *home.Home
 	log      *slog.Logger
 	started  time.Time
 	registry *prometheus.Registry
@@ -99,7 +100,7 @@ type Node struct {
 	certificatesTask periodic.Task    // see startCertificatePoll
 	versionsTask     periodic.Task    // runs versions.Poll
 	chooseTask       periodic.Task    // runs pollChooser
-	closers          closers
+	closers          closers.List
 
 	failOnce sync.Once
 	failed   chan struct{}
@@ -113,13 +114,13 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	home, err := cfg.Env.OpenHome(cfg.Home)
+	h, err := cfg.Env.OpenHome(cfg.Home)
 	if err != nil {
-		return nil, withAdvice(cfg.Home, err)
+		return nil, home.WithAdvice(cfg.Home, err)
 	}
-	n = &Node{cfg: cfg, home: home, log: cfg.Log.With("node", home.Identity.Name), started: time.Now(), registry: cfg.Env.Registry(),
+	n = &Node{cfg: cfg, home: h, log: cfg.Log.With("node", h.Identity.Name), started: time.Now(), registry: cfg.Env.Registry(),
 		feed: follow.NewFeed(0), certificates: certcache.New(), reachLimit: rate.NewLimiter(reachPerSecond, reachBurst), failed: make(chan struct{})}
-	if err := checkAgent(home.Keys); err != nil {
+	if err := home.CheckAgent(h.Keys); err != nil {
 		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late", "error", err)
 	}
 	n.metrics = newMetrics(n)
@@ -127,7 +128,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		n.traces = new(trace.Recorder)
 	}
 	n.state = &state{node: n}
-	n.chooser = &choose.Driver{Ledgers: choose.Ledgers{Region: home.Identity.Region, Document: n.Document, Read: n.readLedger}, CosignKey: n.cosignKey, Log: n.log}
+	n.chooser = &choose.Driver{Ledgers: choose.Ledgers{Region: h.Identity.Region, Document: n.Document, Read: n.readLedger}, CosignKey: n.cosignKey, Log: n.log}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	defer func() {
 		if err != nil {
@@ -138,24 +139,10 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	loadDocument := func() error { return n.loadDocument(ctx) }
 	for _, start := range []func() error{n.startHost, loadDocument, n.startPeerManager, n.startServices, n.startGossip, n.startTraces, n.startHTTP, n.startReplica} {
 		if err := start(); err != nil {
-			return n, fmt.Errorf("start node %s: %w", home.Identity.Name, withAdvice(home.Dir, err))
+			return n, fmt.Errorf("start node %s: %w", h.Identity.Name, home.WithAdvice(h.Dir, err))
 		}
 	}
 	return n, nil
-}
-
-// closers is a list of Close functions, in the order in which their parts were opened.
-type closers []func() error
-
-func (c *closers) add(f func() error) { *c = append(*c, f) }
-
-// close calls each function once, the last one first.
-func (c *closers) close() (err error) {
-	for _, f := range slices.Backward(*c) {
-		err = errors.Join(err, f())
-	}
-	*c = nil
-	return err
 }
 
 func (n *Node) startHost() (err error) {
@@ -166,9 +153,9 @@ func (n *Node) startHost() (err error) {
 	if err != nil {
 		return err
 	}
-	n.closers.add(n.host.Close)
+	n.closers.Add(n.host.Close)
 	n.strangers = p2p.NewStrangerLimiter(n.host, n.access)
-	n.closers.add(n.strangers.Close)
+	n.closers.Add(n.strangers.Close)
 	return nil
 }
 
@@ -176,7 +163,7 @@ func (n *Node) startHost() (err error) {
 func (n *Node) loadDocument(ctx context.Context) error {
 	if n.home.Document == nil {
 		if len(n.cfg.Join) == 0 {
-			return fmt.Errorf("%s has no %s: name a node of the federation with --join /ip4/…/tcp/…/p2p/…", n.home.Dir, FileDocument)
+			return fmt.Errorf("%s has no %s: name a node of the federation with --join /ip4/…/tcp/…/p2p/…", n.home.Dir, home.FileDocument)
 		}
 		joined, err := p2p.Join(ctx, n.host, p2p.JoinConfig{Addresses: n.cfg.Join, Region: n.home.Identity.Region, Pin: n.cfg.Pin,
 			Invitation: n.home.Invitation, Logger: n.log})
@@ -187,7 +174,7 @@ func (n *Node) loadDocument(ctx context.Context) error {
 			return err
 		}
 	}
-	pinned, err := n.home.hasDocument(n.cfg.Pin)
+	pinned, err := n.home.HasDocument(n.cfg.Pin)
 	if err != nil {
 		return err
 	}
@@ -204,7 +191,7 @@ func (n *Node) startPeerManager() (err error) {
 	if err != nil {
 		return err
 	}
-	n.closers.add(n.peers.Close)
+	n.closers.Add(n.peers.Close)
 	return nil
 }
 
@@ -241,7 +228,7 @@ func (n *Node) Failure() error {
 
 func (n *Node) fail(err error) {
 	n.failOnce.Do(func() {
-		err = withAdvice(n.home.Dir, err)
+		err = home.WithAdvice(n.home.Dir, err)
 		n.failure = err
 		n.log.Error("this node must stop", "error", err)
 		close(n.failed)
@@ -261,7 +248,7 @@ func (n *Node) connected(p peer.ID) bool {
 // Close stops the node: HTTP requests first, then leadership, Raft, the state and the host. It waits for all goroutines.
 func (n *Node) Close() error {
 	n.cancel()
-	err := n.closers.close()
+	err := n.closers.Close()
 	for _, task := range []*periodic.Task{&n.peersTask, &n.catchUpTask, &n.certificatesTask, &n.versionsTask, &n.chooseTask} {
 		task.Stop()
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -13,14 +12,12 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/consensus/choose"
-	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
-	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -28,9 +25,9 @@ import (
 // that time with the new keys.
 func TestReplayAcrossNewKeys(t *testing.T) {
 	fed := testfed.New(1, 1, testfed.Open, testfed.Unlimited)
-	home := fed.Home(t, "a", 0)
+	dir := fed.Home(t, "a", 0)
 	start := func() *Node {
-		n, err := Start(t.Context(), Config{Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Raft: region.Config{SealInterval: 50 * time.Millisecond}})
+		n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Raft: region.Config{SealInterval: 50 * time.Millisecond}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,7 +64,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	earlier := filepath.Join(t.TempDir(), "state")
-	if err := os.CopyFS(earlier, os.DirFS(filepath.Join(home, "state"))); err != nil {
+	if err := os.CopyFS(earlier, os.DirFS(filepath.Join(dir, "state"))); err != nil {
 		t.Fatal(err)
 	}
 
@@ -77,8 +74,8 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	next := fed.Document.Next()
 	log, cosign := testfed.Key("new-log"), testfed.Key("new-cosign")
 	next.SetKeys(&next.Regions[0], log.Public(), cosign.Public())
-	for name, k := range map[string]*pci.PrivateKey{FileLogKey: log, FileCosignKey: cosign} {
-		if err := k.Save(filepath.Join(home, KeyFile(name, 2))); err != nil {
+	for name, k := range map[string]*pci.PrivateKey{home.FileLogKey: log, home.FileCosignKey: cosign} {
+		if err := k.Save(filepath.Join(dir, home.KeyFile(name, 2))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -96,7 +93,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	}
 
 	// The power fails: the store returns to an earlier state.
-	state := filepath.Join(home, "state")
+	state := filepath.Join(dir, "state")
 	if err := os.RemoveAll(state); err != nil {
 		t.Fatal(err)
 	}
@@ -115,86 +112,6 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 			break
 		}
 		t.Errorf("the voter stopped: %v", failed)
-	}
-}
-
-// TestFillHomeCopiesNewKeys: a copy of a home from a mounted secret has the region's present keys.
-func TestFillHomeCopiesNewKeys(t *testing.T) {
-	fed := testfed.New(1, 1)
-	from, dir := fed.Home(t, "a", 0), t.TempDir()
-	next := fed.Document.Next()
-	log, cosign := testfed.Key("new-log"), testfed.Key("new-cosign")
-	next.SetKeys(&next.Regions[0], log.Public(), cosign.Public())
-	for name, k := range map[string]*pci.PrivateKey{FileLogKey: log, FileCosignKey: cosign} {
-		if err := k.Save(filepath.Join(from, KeyFile(name, 2))); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := os.WriteFile(filepath.Join(from, FileDocument), next.Canonical(), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := FillHome(dir, from); err != nil {
-		t.Fatal(err)
-	}
-	for _, home := range []string{from, dir} {
-		h, err := OpenHome(home)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := h.regionKeys(&next.Regions[0]); err != nil {
-			t.Errorf("copied: %v: %v", home == dir, err)
-		}
-	}
-}
-
-// TestFillHomeOfARegionThatJoined does the same for a region whose first keys have a number, as `bizra federation extend` creates them.
-func TestFillHomeOfARegionThatJoined(t *testing.T) {
-	fed := testfed.New(2, 1, testfed.Later(2), func(d *federation.Document) { d.Regions[0].Generation = 2 })
-	from, dir := fed.Home(t, "a", 0), t.TempDir()
-	for _, name := range []string{FileLogKey, FileCosignKey} {
-		if err := os.Rename(filepath.Join(from, name), filepath.Join(from, KeyFile(name, 2))); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if _, err := OpenHome(from); err != nil {
-		t.Fatal(err)
-	}
-	if err := FillHome(dir, from); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := OpenHome(dir); err != nil {
-		t.Errorf("the copy cannot be opened: %v", err)
-	}
-}
-
-// TestLostRegionKeys: a region whose keys are lost still adopts the document that gives it new ones. A wrong key file is not replaced, and the error
-// names it.
-func TestLostRegionKeys(t *testing.T) {
-	fed := testfed.New(2, 1)
-	dir := fed.Home(t, "a", 0)
-	h, err := OpenHome(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-	err = access.SetDocument(fed.Document)
-	path := filepath.Join(dir, FileCosignKey)
-	if err := errors.Join(err, os.Remove(path)); err != nil {
-		t.Fatal(err)
-	}
-	h.Keys = link.RegionKeys{}
-	n, f := &Node{home: h, access: access}, &choose.Federation{Region: "a", Document: fed.Document}
-	if err := f.Sign(&fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2}, n.cosignKey); err != nil {
-		t.Errorf("adopt a document without keys: %v", err)
-	}
-	if err := f.Sign(&fsm.DocumentStep{Step: fsm.StepSignCommit, Version: 2, Round: 1}, n.cosignKey); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("vote without keys: %v", err)
-	}
-	if err := testfed.Key("wrong").Save(path); err != nil {
-		t.Fatal(err)
-	}
-	if err := n.saveRegionKeys(link.RegionKeys{Log: fed.LogKeys["a"], Cosign: fed.Cosign["a"]}); err == nil || !strings.Contains(err.Error(), path+" has another key") {
-		t.Errorf("the right keys beside a wrong file: %v", err)
 	}
 }
 

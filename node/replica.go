@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -46,7 +47,7 @@ func (n *Node) startReplica() error {
 
 // newRegion creates the voter's Raft without starting it.
 func (n *Node) newRegion() (*region.Region, error) {
-	own, err := n.ownRegion()
+	own, err := n.home.Region(n.Document())
 	if err != nil {
 		return nil, err
 	}
@@ -207,23 +208,23 @@ func (n *Node) startDuties(r *region.Region) error {
 // serveKeys receives the region's keys when this member becomes a voter.
 func (n *Node) serveKeys() error {
 	srv, err := link.ServeKeys(n.host, n.access, link.KeysConfig{Region: n.home.Identity.Region, Read: n.readStale, Entries: n.feed.Size,
-		Home: n.raftHistory, Own: n.ownRegionKeys, Store: n.saveRegionKeys,
-		StartAsAdded: n.becomeVoter, Logger: n.log})
+		Home: n.raftHistory, Own: func() (link.RegionKeys, error) { return n.home.KeysIfPresent(n.Document()) },
+		Store: func(keys link.RegionKeys) error { return n.home.SaveRegionKeys(n.Document(), keys) }, StartAsAdded: n.becomeVoter, Logger: n.log})
 	if err != nil {
 		return err
 	}
-	n.closers.add(srv.Close)
+	n.closers.Add(srv.Close)
 	return nil
 }
 
 // raftHistory returns whether this node has been added to Raft, and whether it has ever been a voter.
 func (n *Node) raftHistory() (link.RaftHistory, error) {
-	if n.home.Identity.Role == RoleVoter {
+	if n.home.Identity.Role == home.RoleVoter {
 		return link.RaftVoted, nil
 	}
 	r := n.region.Load()
 	if r == nil {
-		_, err := os.Stat(n.home.Path(folderRaft))
+		_, err := os.Stat(n.home.Path(home.FolderRaft))
 		if os.IsNotExist(err) {
 			return link.RaftNone, nil
 		}
@@ -245,7 +246,7 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 		n.fail(err) // the store may still be open, so following cannot start again
 		return err
 	}
-	if err := n.cfg.Env.RemoveStore(n.home.Path(FolderFollow)); err != nil {
+	if err := n.cfg.Env.RemoveStore(n.home.Path(home.FolderFollow)); err != nil {
 		return err
 	}
 	n.onAdvance(0, true)

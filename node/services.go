@@ -33,20 +33,20 @@ func (n *Node) startServices() (err error) {
 	if err != nil {
 		return err
 	}
-	n.closers.add(status.Close)
-	n.closers.add(read.Serve(n.host, n.access, n.readRaft).Close)
-	n.closers.add(follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
+	n.closers.Add(status.Close)
+	n.closers.Add(read.Serve(n.host, n.access, n.readRaft).Close)
+	n.closers.Add(follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
 		Copy: n.copySource, Metrics: n.registry, Logger: n.log}).Close)
 	n.queue = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.voterPeers, Recorded: n.firstReceipt,
 		Committed: n.metrics.committed, Overloaded: n.metrics.rejected, Traces: n.traces})
-	n.closers.add(n.queue.Close)
+	n.closers.Add(n.queue.Close)
 	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.voterPeers,
 		NearestVoter: n.nearestVoter, CanCatchUp: n.canCatchUp, Expect: n.member.Expect, OnDiffers: n.member.Rebuild}
-	n.closers.add(n.certificates.Serve(n.host, n.access, n.Document).Close)
+	n.closers.Add(n.certificates.Serve(n.host, n.access, n.Document).Close)
 	if err := n.serveKeys(); err != nil {
 		return err
 	}
-	n.closers.add(n.closeReplica)
+	n.closers.Add(n.closeReplica)
 	return nil
 }
 

@@ -13,10 +13,6 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 )
 
-// StateMemTableBytes is the size of a memtable of the region's own state. A busy region fills 16 MiB in a second, and
-// most of these records are overwritten or deleted within seconds. Copies of other regions have smaller memtables.
-const StateMemTableBytes = 64 << 20
-
 // state opens the node's state machine and has the current one.
 type state struct {
 	read.Current[readableMachine]
@@ -40,7 +36,7 @@ type readableMachine interface {
 
 // open opens a voter's state and makes it the current one.
 func (s *state) open(dir string) (*sharedMachine, error) {
-	st, err := s.node.cfg.Env.OpenStore(dir, s.storeOptions(StateMemTableBytes))
+	st, err := s.node.cfg.Env.OpenStore(dir, s.storeOptions(pebblestore.BusyMemTableBytes))
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -23,28 +24,28 @@ import (
 // founding voters. They may all be gone, or none of them may lead.
 func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	fed := testfed.New(1, 1)
-	home := fed.Home(t, "a", 0)
+	dir := fed.Home(t, "a", 0)
 	leader := p2p.PeerID(testfed.Key("a leader that is no founder").Public())
-	identity, err := json.Marshal(Identity{Version: homeVersion, Name: "a-2", Region: "a", Role: RoleMember})
+	identity, err := json.Marshal(home.Identity{Version: 1, Name: "a-2", Region: "a", Role: home.RoleMember})
 	if err != nil {
 		t.Fatal(err)
 	}
 	// The same files as after becomeVoter: region.StartAsAdded writes the file first, and then creates the folder.
 	for _, step := range []func() error{
-		func() error { return os.Remove(filepath.Join(home, FileFounding)) },
-		func() error { return os.Remove(filepath.Join(home, FileNodeKey)) },
-		func() error { return testfed.Key("added").Save(filepath.Join(home, FileNodeKey)) },
-		func() error { return os.WriteFile(filepath.Join(home, FileNode), identity, 0o600) },
+		func() error { return os.Remove(filepath.Join(dir, home.FileFounding)) },
+		func() error { return os.Remove(filepath.Join(dir, home.FileNodeKey)) },
+		func() error { return testfed.Key("added").Save(filepath.Join(dir, home.FileNodeKey)) },
+		func() error { return os.WriteFile(filepath.Join(dir, home.FileNode), identity, 0o600) },
 		func() error {
-			return os.WriteFile(filepath.Join(home, "added"), []byte(`{"senders":["`+leader.String()+`"]}`), 0o600)
+			return os.WriteFile(filepath.Join(dir, "added"), []byte(`{"senders":["`+leader.String()+`"]}`), 0o600)
 		},
-		func() error { return os.Mkdir(filepath.Join(home, folderRaft), 0o700) },
+		func() error { return os.Mkdir(filepath.Join(dir, home.FolderRaft), 0o700) },
 	} {
 		if err := step(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	n := startNode(t, home)
+	n := startNode(t, dir)
 	defer closeNode(t, n)
 	if !check.Within(10*time.Second, func() bool {
 		err = n.access.Allow(leader, p2p.ProtocolRaft)
@@ -57,18 +58,18 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 // TestARestartedVoterTellsOfItsOwnCertificate: all voters of an idle region were restarted. A member that joins afterwards can only get
 // the newest certificate from them.
 func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
-	home, _ := newHome(t)
+	dir, _ := newHome(t)
 	told := func(n *Node) bool {
 		return check.Within(10*time.Second, func() bool { return n.certificates.Size(n.home.Identity.Region) > 0 })
 	}
-	n := startNode(t, home)
+	n := startNode(t, dir)
 	awaitReady(t, n)
 	if !told(n) {
 		t.Fatal("nothing is certified: the test does not test")
 	}
 	size := n.certifiedSize()
 	closeNode(t, n)
-	n = startNode(t, home)
+	n = startNode(t, dir)
 	defer closeNode(t, n)
 	awaitReady(t, n)
 	if !told(n) {
@@ -90,7 +91,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 	for _, n := range nodes {
 		awaitReady(t, n)
 	}
-	home := nodes[2].home.Dir
+	dir := nodes[2].home.Dir
 	closeNode(t, nodes[2])
 	operator := fed.Operator("a", time.Now().UnixMilli())
 	const batches, batch = 10, 300
@@ -108,7 +109,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 			t.Fatal("the region takes no proofs")
 		}
 	}
-	nodes[2] = startNode(t, home)
+	nodes[2] = startNode(t, dir)
 	nodes = append(nodes, startNode(t, memberHome(t, fed), nodes[0].Addresses()...))
 	defer func() {
 		for _, n := range nodes {
@@ -134,9 +135,9 @@ func memberHome(t *testing.T, fed *testfed.Federation) string {
 	dir, key := t.TempDir(), testfed.Key("member")
 	inv, err1 := p2p.SignInvitation(p2p.Invitation{Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
 		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, fed.Operators["a"])
-	identity, err2 := json.Marshal(Identity{Version: homeVersion, Name: "member", Region: "a", Role: RoleMember})
-	err := errors.Join(err1, err2, key.Save(filepath.Join(dir, FileNodeKey)))
-	for name, text := range map[string][]byte{FileNode: identity, FileDocument: fed.Document.Canonical(), FileInvitation: inv.Canonical()} {
+	identity, err2 := json.Marshal(home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember})
+	err := errors.Join(err1, err2, key.Save(filepath.Join(dir, home.FileNodeKey)))
+	for name, text := range map[string][]byte{home.FileNode: identity, home.FileDocument: fed.Document.Canonical(), home.FileInvitation: inv.Canonical()} {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), text, 0o600))
 	}
 	if err != nil {
@@ -215,7 +216,7 @@ func TestAMemberWhoseInvitationEndedSaysSo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &Node{home: &Home{Invitation: inv.Canonical()}, access: access, cfg: Config{Env: OSEnv()}}
+	n := &Node{home: &home.Home{Invitation: inv.Canonical()}, access: access, cfg: Config{Env: OSEnv()}}
 	if why := n.NotReady(); !strings.Contains(why, "is not an operator") || !strings.Contains(why, "federation invite") {
 		t.Errorf("it says %q", why)
 	}

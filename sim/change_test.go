@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/testfed"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/memnet"
 )
@@ -98,9 +98,9 @@ func (w *World) newcomer(name string) federation.Region {
 func (w *World) newKeys(t *testing.T, d *federation.Document, name string) {
 	t.Helper()
 	var keys [2]*pci.PrivateKey
-	for i, file := range []string{node.FileLogKey, node.FileCosignKey} {
+	for i, file := range []string{home.FileLogKey, home.FileCosignKey} {
 		keys[i] = testfed.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, file, d.Version)))
-		path := filepath.Join(w.regions[name][0].dir, node.KeyFile(file, d.Version))
+		path := filepath.Join(w.regions[name][0].dir, home.KeyFile(file, d.Version))
 		if err := keys[i].Save(path); err != nil && !errors.Is(err, fs.ErrExist) {
 			t.Fatal(err)
 		}

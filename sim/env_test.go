@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -117,11 +118,11 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	var metrics []prometheus.Collector
 	start := func(region, name, role string, keys map[string]*pci.PrivateKey, more map[string][]byte) *listening {
 		dir, env := t.TempDir(), &listening{Env: node.OSEnv()}
-		who, err := json.Marshal(node.Identity{Version: 1, Name: name, Region: region, Role: role})
+		who, err := json.Marshal(home.Identity{Version: 1, Name: name, Region: region, Role: role})
 		if err != nil {
 			t.Fatal(err)
 		}
-		more[node.FileNode], more[node.FileDocument] = who, fed.Document.Canonical()
+		more[home.FileNode], more[home.FileDocument] = who, fed.Document.Canonical()
 		for file, key := range keys {
 			err = errors.Join(err, key.Save(filepath.Join(dir, file)))
 		}
@@ -138,8 +139,8 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	}
 	var ofVoter *listening
 	for _, region := range []string{"a", "b"} {
-		keys := map[string]*pci.PrivateKey{node.FileNodeKey: fed.Nodes[region][0], node.FileLogKey: fed.LogKeys[region], node.FileCosignKey: fed.Cosign[region]}
-		g := start(region, region+"-1", node.RoleVoter, keys, map[string][]byte{node.FileFounding: nil})
+		keys := map[string]*pci.PrivateKey{home.FileNodeKey: fed.Nodes[region][0], home.FileLogKey: fed.LogKeys[region], home.FileCosignKey: fed.Cosign[region]}
+		g := start(region, region+"-1", home.RoleVoter, keys, map[string][]byte{home.FileFounding: nil})
 		if region == "a" {
 			ofVoter = g
 		}
@@ -150,7 +151,7 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ofMember := start("a", "m", node.RoleMember, map[string]*pci.PrivateKey{node.FileNodeKey: key}, map[string][]byte{node.FileInvitation: inv.Canonical()})
+	ofMember := start("a", "m", home.RoleMember, map[string]*pci.PrivateKey{home.FileNodeKey: key}, map[string][]byte{home.FileInvitation: inv.Canonical()})
 	return func() map[string][]string {
 		return map[string][]string{"voter": ownProtocols(ofVoter.host.Mux().Protocols()), "member": ownProtocols(ofMember.host.Mux().Protocols()), "metrics": described(metrics...)}
 	}

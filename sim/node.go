@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/memnet"
@@ -137,17 +138,17 @@ type nodeEnv struct {
 
 var _ node.Env = (*nodeEnv)(nil)
 
-func (g *nodeEnv) OpenHome(dir string) (*node.Home, error) {
+func (g *nodeEnv) OpenHome(dir string) (*home.Home, error) {
 	n, w := g.node, g.node.world
 	document := n.document
-	if text, err := os.ReadFile(filepath.Join(dir, node.FileDocument)); err == nil { //nolint:gosec // a later version, in this world's folder
+	if text, err := os.ReadFile(filepath.Join(dir, home.FileDocument)); err == nil { //nolint:gosec // a later version, in this world's folder
 		if document, err = federation.Parse(text); err != nil {
 			return nil, err
 		}
 	}
-	h := &node.Home{Dir: dir, Identity: node.Identity{Version: 1, Name: n.Name(), Region: n.Region, Role: node.RoleMember}, NodeKey: n.key, Document: document}
+	h := &home.Home{Dir: dir, Identity: home.Identity{Version: 1, Name: n.Name(), Region: n.Region, Role: home.RoleMember}, NodeKey: n.key, Document: document}
 	if n.Votes {
-		h.Identity.Role, h.Keys = node.RoleVoter, link.RegionKeys{Log: w.Fed.LogKeys[n.Region], Cosign: w.Fed.Cosign[n.Region]}
+		h.Identity.Role, h.Keys = home.RoleVoter, link.RegionKeys{Log: w.Fed.LogKeys[n.Region], Cosign: w.Fed.Cosign[n.Region]}
 		return h, nil
 	}
 	var err error
@@ -174,7 +175,7 @@ func (g *nodeEnv) OpenStore(dir string, _ pebblestore.Options) (store.Store, err
 
 func (g *nodeEnv) RemoveStore(dir string) error { return g.mount.remove(dir) }
 func (g *nodeEnv) Wall() time.Time              { return time.Now().Add(g.node.machine.clockOffset()) }
-func (g *nodeEnv) BookPath(*node.Home) string   { return "" }
+func (g *nodeEnv) BookPath(*home.Home) string   { return "" }
 
 // read calls fn with the state of a running node, if it has one.
 func (n *Node) read(fn func(*fsm.View) error) error {
@@ -208,7 +209,7 @@ func (n *Node) found() error {
 	if !n.Votes {
 		return nil
 	}
-	return os.WriteFile(filepath.Join(n.dir, node.FileFounding), nil, 0o600)
+	return os.WriteFile(filepath.Join(n.dir, home.FileFounding), nil, 0o600)
 }
 
 var errNotRunning = errors.New("sim: the node is not running")

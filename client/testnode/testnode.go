@@ -6,7 +6,6 @@ package testnode
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -17,6 +16,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -47,7 +47,7 @@ func Start(ctx context.Context, change ...func(*federation.Document)) (*Node, er
 	}
 	fed := testfed.New(1, 1, append([]func(*federation.Document){testfed.DefaultRules, testfed.Open}, change...)...)
 	n := &Node{dir: dir, http: "127.0.0.1:0", fed: fed, Document: fed.Document, Operator: fed.Operators["a"]}
-	if err := n.found(); err != nil {
+	if err := n.fed.WriteHome(n.Home(), "a", 0); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	if err := n.Up(ctx); err != nil {
@@ -59,32 +59,10 @@ func Start(ctx context.Context, change ...func(*federation.Document)) (*Node, er
 // Home returns the folder with the node's files.
 func (n *Node) Home() string { return filepath.Join(n.dir, "home") }
 
-func (n *Node) found() error {
-	home := n.Home()
-	if err := os.Mkdir(home, 0o700); err != nil {
-		return err
-	}
-	for name, key := range map[string]*pci.PrivateKey{node.FileNodeKey: n.fed.Nodes["a"][0], node.FileLogKey: n.fed.LogKeys["a"], node.FileCosignKey: n.fed.Cosign["a"]} {
-		if err := key.Save(filepath.Join(home, name)); err != nil {
-			return err
-		}
-	}
-	who, err := json.Marshal(node.Identity{Version: 1, Name: "a-1", Region: "a", Role: node.RoleVoter})
-	if err != nil {
-		return err
-	}
-	for name, text := range map[string][]byte{node.FileNode: who, node.FileDocument: n.fed.Document.Canonical(), node.FileFounding: nil} {
-		if err := os.WriteFile(filepath.Join(home, name), text, 0o600); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // Up starts the node again after Down, at the same address.
 func (n *Node) Up(ctx context.Context) error {
 	cfg := node.Config{Home: n.Home(), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: n.http, Version: "test"}
-	cfg.Activity = filepath.Join(cfg.Home, node.FileActivity)
+	cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
 	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = 100*time.Millisecond, 100*time.Millisecond, 50*time.Millisecond
 	cfg.API.OpenEntries = true
 	ctx, cancel := context.WithTimeout(ctx, readyWithin)

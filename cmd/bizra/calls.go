@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/activity/hooklog"
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/hook"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 // calls is the source of `bizra log`: the calls of this machine or of a region.
@@ -63,15 +63,15 @@ type localCalls struct {
 }
 
 func openLocalCalls(ctx context.Context) (*localCalls, error) {
-	home, err := openHome()
+	h, err := openHome()
 	if err != nil {
 		return nil, err
 	}
-	x, err := activity.Open(ctx, filepath.Join(home.Dir, node.FileActivity))
+	x, err := activity.Open(ctx, filepath.Join(h.Dir, home.FileActivity))
 	if err != nil {
 		return nil, err
 	}
-	return &localCalls{x, home}, nil
+	return &localCalls{x, h}, nil
 }
 
 // List lists the calls that a query selects.

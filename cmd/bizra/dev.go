@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 func newDevCommand() *cobra.Command {
@@ -72,7 +73,7 @@ const (
 
 // openDev opens the federation in a folder, and creates it if there is none.
 func openDev(cmd *cobra.Command, dir string) (*federation.Document, error) {
-	path := filepath.Join(dir, node.FileDocument)
+	path := filepath.Join(dir, home.FileDocument)
 	if !exists(path) {
 		regions := strings.Split(devRegions, "")[:intFlag(cmd, "regions")]
 		if err := foundOpenFederation("dev", intFlag(cmd, "voters"), regions...).write(dir); err != nil {
@@ -106,9 +107,9 @@ func startDev(cmd *cobra.Command, dir string, doc *federation.Document, log *slo
 	}
 	for _, r := range doc.Regions {
 		for _, v := range r.Voters {
-			home := filepath.Join(dir, v.Name)
-			cfg := node.Config{Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: net.JoinHostPort(host, strconv.Itoa(port)),
-				Version: programVersion(), Activity: filepath.Join(home, node.FileActivity), Log: log}
+			own := filepath.Join(dir, v.Name)
+			cfg := node.Config{Home: own, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: net.JoinHostPort(host, strconv.Itoa(port)),
+				Version: programVersion(), Activity: filepath.Join(own, home.FileActivity), Log: log}
 			cfg.API.OpenEntries = true // these nodes are only for trying things out
 			if len(nodes) > 0 {
 				cfg.Join = nodes[0].Addresses()
@@ -160,7 +161,7 @@ func greet(w io.Writer, dir, url string, regions, nodes int) {
 	if regions > 1 {
 		up = fmt.Sprintf("A federation of %d regions is up, %d nodes in all.", regions, nodes)
 		wait = " --wait attested"
-		offline = fmt.Sprintf("\n  bizra bundle --session s1 --out bundle.json\n  bizra verify bundle.json --federation %s", words.Shell(filepath.Join(dir, node.FileDocument)))
+		offline = fmt.Sprintf("\n  bizra bundle --session s1 --out bundle.json\n  bizra verify bundle.json --federation %s", words.Shell(filepath.Join(dir, home.FileDocument)))
 	}
 	fmt.Fprintf(w, `
 %s Data are in %s.

@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/internal/filelimit"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/page"
 )
@@ -83,15 +84,15 @@ func checkNode(cmd *cobra.Command, folders []string) ([]finding, error) {
 
 // local checks a node on this machine.
 func (c *nodeCheck) local(ctx context.Context, cfg *node.Config) error {
-	home, err := node.OpenHome(cfg.Home)
+	h, err := home.Open(cfg.Home)
 	if err != nil {
 		c.add("home", stateFault, err.Error(), "")
 		return nil
 	}
-	c.add("home", stateOK, fmt.Sprintf("of %s, %s of region %s", home.Identity.Name, home.Identity.Role, home.Identity.Region), "")
+	c.add("home", stateOK, fmt.Sprintf("of %s, %s of region %s", h.Identity.Name, h.Identity.Role, h.Identity.Region), "")
 	c.disk(cfg)
 	leaf := c.certificate(cfg.TLS)
-	running, err := node.InUse(cfg.Home)
+	running, err := home.InUse(cfg.Home)
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -115,8 +115,8 @@ func changeKeys(cmd *cobra.Command, next *federation.Document) (files, described
 		return nil, nil, fmt.Errorf("make the folder of new keys: %w", err)
 	}
 	var keys [2]federation.Key
-	for i, name := range []string{node.FileLogKey, node.FileCosignKey} {
-		path := filepath.Join(dir, node.KeyFile(name, next.Version))
+	for i, name := range []string{home.FileLogKey, home.FileCosignKey} {
+		path := filepath.Join(dir, home.KeyFile(name, next.Version))
 		others, err := filepath.Glob(filepath.Join(dir, strings.TrimSuffix(name, ".key")+"*"))
 		if err != nil {
 			return nil, nil, err

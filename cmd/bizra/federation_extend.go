@@ -11,7 +11,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 func newFederationExtendCommand() *cobra.Command {
@@ -53,7 +53,7 @@ func runFederationExtend(cmd *cobra.Command, args []string) error {
 	if err := f.write(out); err != nil {
 		return err
 	}
-	s := summarise(next, filepath.Join(out, node.FileDocument))
+	s := summarise(next, filepath.Join(out, home.FileDocument))
 	return show(cmd, s, func(w io.Writer) {
 		s.writeTo(w)
 		fmt.Fprintf(w, "\nAn operator of the federation proposes it:  bizra federation propose --document %s --operator-key FILE\nWhen it is in force, start each node:      bizra node --home %s\n",

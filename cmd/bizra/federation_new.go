@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -126,7 +126,7 @@ func foundRegions(cmd *cobra.Command, doc *federation.Document, shape regionShap
 
 // newHome is the home of a node before it is written.
 type newHome struct {
-	node.Identity
+	home.Identity
 	keys map[string]*pci.PrivateKey // by file name
 	// permit is the file that lets the node into its region: a voter's file founding, or a member's invitation.
 	permit     string
@@ -142,7 +142,7 @@ func runFederationNew(cmd *cobra.Command, _ []string) error {
 	if err := f.write(out); err != nil {
 		return err
 	}
-	s := summarise(f.doc, filepath.Join(out, node.FileDocument))
+	s := summarise(f.doc, filepath.Join(out, home.FileDocument))
 	if s.FaultsTolerated == 0 && s.Regions > 1 {
 		note(cmd, "warning: with %d regions, a certificate needs all of them. With 4, one may be down.", s.Regions)
 	}
@@ -255,8 +255,8 @@ func (s regionShape) addTo(doc *federation.Document, names []string) *newFederat
 		for i := range s.voters {
 			voter, key := fmt.Sprintf("%s-%d", name, i+1), newKey()
 			r.Voters = append(r.Voters, federation.Voter{Name: voter, NodeKey: key.Public(), Addresses: s.addresses[voter]})
-			keys := map[string]*pci.PrivateKey{node.FileNodeKey: key, node.KeyFile(node.FileLogKey, s.generation): logKey, node.KeyFile(node.FileCosignKey, s.generation): cosignKey}
-			f.homes = append(f.homes, newHome{node.Identity{Version: 1, Name: voter, Region: name, Role: node.RoleVoter}, keys, node.FileFounding, []byte(foundingText)})
+			keys := map[string]*pci.PrivateKey{home.FileNodeKey: key, home.KeyFile(home.FileLogKey, s.generation): logKey, home.KeyFile(home.FileCosignKey, s.generation): cosignKey}
+			f.homes = append(f.homes, newHome{home.Identity{Version: 1, Name: voter, Region: name, Role: home.RoleVoter}, keys, home.FileFounding, []byte(foundingText)})
 		}
 		doc.Regions = append(doc.Regions, r)
 	}
@@ -272,14 +272,14 @@ func (f *newFederation) write(dir string) error {
 				return err
 			}
 		}
-		return errors.Join(saveKeys(dir, f.keys), writeDocument(filepath.Join(dir, node.FileDocument), f.doc))
+		return errors.Join(saveKeys(dir, f.keys), writeDocument(filepath.Join(dir, home.FileDocument), f.doc))
 	})
 }
 
 func (h *newHome) write(dir string, doc *federation.Document) error {
 	err := errors.Join(saveKeys(dir, h.keys),
-		durable.Create(filepath.Join(dir, node.FileDocument), append(doc.Canonical(), '\n'), homeFileMode),
-		durable.Create(filepath.Join(dir, node.FileNode), append(must(json.Marshal(h.Identity)), '\n'), homeFileMode))
+		durable.Create(filepath.Join(dir, home.FileDocument), append(doc.Canonical(), '\n'), homeFileMode),
+		durable.Create(filepath.Join(dir, home.FileNode), append(must(json.Marshal(h.Identity)), '\n'), homeFileMode))
 	if err == nil { // an unfinished home must not found or join a region
 		err = durable.Create(filepath.Join(dir, h.permit), h.permitText, homeFileMode)
 	}

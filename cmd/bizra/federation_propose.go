@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 func newFederationProposeCommand() *cobra.Command {
@@ -52,7 +52,7 @@ func runFederationPropose(cmd *cobra.Command, _ []string) error {
 	}
 	if err := was.CheckSuccessor(next); err != nil {
 		if next.Version != was.Version+1 {
-			err = fmt.Errorf("%w; amend the document in force, which is %s in the home of any node", err, node.FileDocument)
+			err = fmt.Errorf("%w; amend the document in force, which is %s in the home of any node", err, home.FileDocument)
 		}
 		return fmt.Errorf("%s cannot be adopted: %w", path, err)
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -81,9 +81,9 @@ func inviteNew(d *federation.Document, operator pci.Signer, dir, name string, va
 	if err != nil {
 		return inv, err
 	}
-	who := node.Identity{Version: 1, Name: name, Region: inv.Region, Role: node.RoleMember}
-	home := newHome{who, map[string]*pci.PrivateKey{node.FileNodeKey: key}, node.FileInvitation, append(inv.Canonical(), '\n')}
-	return inv, fillNewDir(dir, func() error { return home.write(dir, d) })
+	who := home.Identity{Version: 1, Name: name, Region: inv.Region, Role: home.RoleMember}
+	h := newHome{who, map[string]*pci.PrivateKey{home.FileNodeKey: key}, home.FileInvitation, append(inv.Canonical(), '\n')}
+	return inv, fillNewDir(dir, func() error { return h.write(dir, d) })
 }
 
 // nodeKeyFlag returns the key in --node-key, which may be a peer ID.
@@ -106,5 +106,5 @@ func invite(d *federation.Document, operator pci.Signer, nodeKey federation.Key,
 		}
 	}
 	return inv, fmt.Errorf("--operator-key: %v is not an operator of any region in version %d of the document of %s: use the key of one that it lists, or the newest document, which is %s in the home of any node",
-		federation.Key(operator.Public()), d.Version, d.Name, node.FileDocument)
+		federation.Key(operator.Public()), d.Version, d.Name, home.FileDocument)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/hook"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 func newLogShowCommand() *cobra.Command {
@@ -36,7 +36,7 @@ have confirmed it, and how to verify that. With --node, N is the index of the ca
 			if l, ok := from.(*localCalls); ok {
 				h := userHome(l.home.Dir)
 				if joined, err := h.team(); err == nil && joined == nil && h.hasRegion() {
-					s.document = tilde(h.path(dirRegion, node.FileDocument))
+					s.document = tilde(h.path(dirRegion, home.FileDocument))
 				}
 				found, err := hooklog.Find(l.home, func(r *hook.Record) bool { return r.ID == c.ID })
 				if err != nil {

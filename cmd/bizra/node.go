@@ -17,7 +17,6 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
-
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/term"
 
@@ -26,6 +25,7 @@ import (
 	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/internal/asynclog"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -112,7 +112,7 @@ func nodeConfig(cmd *cobra.Command) (cfg node.Config, err error) {
 	cfg.PortMap, cfg.HTTP = boolFlag(cmd, "port-map"), textFlag(cmd, "http")
 	cfg.Raft = region.Config{SnapshotEntries: uintFlag(cmd, "snapshot-entries"), TrailingEntries: uintFlag(cmd, "trailing-entries"), SealInterval: durationFlag(cmd, "seal-interval")}
 	if boolFlag(cmd, "activity") && cfg.HTTP != "" {
-		cfg.Activity = filepath.Join(cfg.Home, node.FileActivity)
+		cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
 	}
 	if err := checkAddresses(&cfg); err != nil {
 		return cfg, err
@@ -189,7 +189,7 @@ func runNode(cmd *cobra.Command, _ []string) (err error) {
 	cfg.Log = newLogger(cmd, &level)
 	level.Set(logLevel(settled))
 	if from := textFlag(settled, "home-from"); from != "" {
-		if err := node.FillHome(cfg.Home, from); err != nil {
+		if err := home.Fill(cfg.Home, from); err != nil {
 			return err
 		}
 	}

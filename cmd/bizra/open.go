@@ -18,7 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/client"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/page"
 	"github.com/bizra/bizra/pci"
 )
@@ -85,7 +85,7 @@ func runOpen(cmd *cobra.Command, _ []string) error {
 func localPages(calls *localCalls) page.Config {
 	cfg := page.Config{Region: calls.home.Connect(pageClient(calls.home.Config.Nodes)), Calls: checkedCalls{calls}, Approvals: pageApprovals{calls.home},
 		Unreachable: "Run `bizra up`, or `bizra status` to see why."}
-	if document := filepath.Join(calls.home.Dir, dirRegion, node.FileDocument); exists(document) {
+	if document := filepath.Join(calls.home.Dir, dirRegion, home.FileDocument); exists(document) {
 		cfg.Document = tilde(document)
 	}
 	return cfg

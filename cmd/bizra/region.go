@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/client/backup"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
 )
@@ -69,7 +69,7 @@ Never readmit a region that works. It would forget what it voted for, which coun
 
 func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 	dir, out := textFlag(cmd, "home"), textFlag(cmd, "out")
-	home, err := node.OpenHome(dir)
+	h, err := home.Open(dir)
 	if err != nil {
 		return err
 	}
@@ -87,8 +87,8 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	if status.Region != home.Identity.Region {
-		return usagef("--node is a node of region %s, and --home of region %s", status.Region, home.Identity.Region)
+	if status.Region != h.Identity.Region {
+		return usagef("--node is a node of region %s, and --home of region %s", status.Region, h.Identity.Region)
 	}
 	// The other regions have the same certified entries. After those, they may have copied different ones
 	// from another voter or from a liar.
@@ -99,7 +99,7 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 	if !pci.DecodeHex(keeps.Root[:], root) {
 		return fmt.Errorf("the node sent an invalid root for the first %d entries of its ledger: %q", keeps.Entries, root)
 	}
-	next, err := offline.Readmission(home, inForce, keeps, listFlag(cmd, "address"))
+	next, err := offline.Readmission(h, inForce, keeps, listFlag(cmd, "address"))
 	if err == nil {
 		err = writeDocument(out, next)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/hook"
 	"github.com/bizra/bizra/internal/testagent"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -153,7 +154,7 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: startnode HOME NAME [JOIN]")
 	}
 	cfg := node.Config{Home: ts.MkAbs(args[0]), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: "127.0.0.1:0", Version: "test"}
-	cfg.Activity = filepath.Join(cfg.Home, node.FileActivity)
+	cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
 	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = 300*time.Millisecond, 300*time.Millisecond, 150*time.Millisecond
 	cfg.API.OpenEntries = ts.Getenv("OPEN_ENTRIES") == "true"
 	if key, err := federation.ParseKey(ts.Getenv("READER")); err == nil {

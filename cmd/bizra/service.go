@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/userservice"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 const serviceLogBytesMax = 8 << 20
@@ -107,7 +108,7 @@ func (h userHome) withLedger(ctx context.Context, log *slog.Logger, use func(con
 	if t != nil {
 		return withTunnel(ctx, h, t, log, use)
 	}
-	cfg := node.Config{Home: h.path(dirRegion), HTTP: h.url(), Version: programVersion(), Activity: h.path(node.FileActivity), Log: log}
+	cfg := node.Config{Home: h.path(dirRegion), HTTP: h.url(), Version: programVersion(), Activity: h.path(home.FileActivity), Log: log}
 	cfg.API.OpenEntries = true // only this user can reach the socket
 	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = loneElection, loneElection, loneLease
 	if err := h.withIndex(ctx, func(x *activity.Index) error { return x.Want(ctx) }); err != nil { // `bizra log` shows the entries of calls

@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/userservice"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 func newUpCommand() *cobra.Command {
@@ -222,7 +222,7 @@ func (u *upRun) replaceOperator() error {
 		return err
 	}
 	region := u.path(dirRegion)
-	doc, err := readDocument(filepath.Join(region, node.FileDocument))
+	doc, err := readDocument(filepath.Join(region, home.FileDocument))
 	if err != nil || doc.Regions[0].IsOperator(public) {
 		return err
 	}

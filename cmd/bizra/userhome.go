@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/userservice"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 // userHome is the folder with all of a user's bizra files, usually ~/.bizra. The hooks have their own files in it.
@@ -44,11 +44,11 @@ func openUserHome() (userHome, error) {
 // changeUserHome is openUserHome for commands that write to the home. It returns an error if root uses another user's
 // home, because sudo may keep HOME.
 func changeUserHome() (userHome, error) {
-	home, err := openUserHome()
+	u, err := openUserHome()
 	if err == nil {
-		err = node.CheckOwner(string(home))
+		err = home.CheckOwner(string(u))
 	}
-	return home, err
+	return u, err
 }
 
 func (h userHome) path(names ...string) string {
@@ -59,12 +59,12 @@ func (h userHome) path(names ...string) string {
 func (h userHome) url() string { return "unix://" + h.path(fileSocket) }
 
 // hasRegion reports whether this machine has a region of its own.
-func (h userHome) hasRegion() bool { return exists(h.path(dirRegion, node.FileNode)) }
+func (h userHome) hasRegion() bool { return exists(h.path(dirRegion, home.FileNode)) }
 
 // isDefault reports whether this is the home without BIZRA_HOME.
 func (h userHome) isDefault() bool {
-	home, err := os.UserHomeDir()
-	return err == nil && string(h) == filepath.Join(home, ".bizra")
+	dir, err := os.UserHomeDir()
+	return err == nil && string(h) == filepath.Join(dir, ".bizra")
 }
 
 // service describes the service. A home in BIZRA_HOME has its own service.
@@ -84,7 +84,7 @@ func (h userHome) String() string { return tilde(string(h)) }
 
 // withIndex calls use with the index of calls.
 func (h userHome) withIndex(ctx context.Context, use func(*activity.Index) error) error {
-	x, err := activity.Open(ctx, h.path(node.FileActivity))
+	x, err := activity.Open(ctx, h.path(home.FileActivity))
 	if err != nil {
 		return err
 	}

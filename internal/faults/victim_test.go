@@ -33,25 +33,7 @@ const (
 )
 
 // Prepare creates the home of a federation's only voter.
-func Prepare(dir string) error {
-	fed := testfed.New(1, 1)
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		return fmt.Errorf("make a home: %w", err)
-	}
-	who, err := json.Marshal(node.Identity{Version: 1, Name: "a-1", Region: "a", Role: node.RoleVoter})
-	if err != nil {
-		return fmt.Errorf("make a home: %w", err)
-	}
-	errs := []error{
-		fed.Nodes["a"][0].Save(filepath.Join(dir, node.FileNodeKey)),
-		fed.LogKeys["a"].Save(filepath.Join(dir, node.FileLogKey)),
-		fed.Cosign["a"].Save(filepath.Join(dir, node.FileCosignKey)),
-	}
-	for name, text := range map[string][]byte{node.FileNode: who, node.FileDocument: fed.Document.Canonical(), node.FileFounding: nil} {
-		errs = append(errs, os.WriteFile(filepath.Join(dir, name), text, 0o600))
-	}
-	return errors.Join(errs...)
-}
+func Prepare(dir string) error { return testfed.New(1, 1).WriteHome(dir, "a", 0) }
 
 // Acked is a line of [Victim]'s output: an acknowledged proof.
 type Acked struct {

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 // FsckReport is the result of [Fsck].
@@ -24,39 +24,39 @@ type FsckReport struct {
 // Fsck executes every entry of a home again, and compares the root, the state and all sessions with those on the
 // disk. The node must not be running. Fsck does not change the home; it writes to a temporary directory below
 // scratch.
-func Fsck(ctx context.Context, home, scratch string, progress fsm.Progress) (report FsckReport, err error) {
-	h, err := node.OpenHome(home)
+func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (report FsckReport, err error) {
+	h, err := home.Open(dir)
 	if err != nil {
 		return report, err
 	}
-	report.Home = home
-	switch half, err := region.SwapUnfinished(home); {
+	report.Home = dir
+	switch half, err := region.SwapUnfinished(dir); {
 	case err != nil:
 		return report, fmt.Errorf("fsck: %w", err)
 	case half:
-		return report, fmt.Errorf("fsck: %s has a snapshot that is only partly installed: start its node once to complete it, then check again", home)
+		return report, fmt.Errorf("fsck: %s has a snapshot that is only partly installed: start its node once to complete it, then check again", dir)
 	}
-	report.Folder = h.Path(node.FolderState)
+	report.Folder = h.Path(home.FolderState)
 	if !h.Votes() {
-		report.Folder = h.Path(node.FolderFollow)
+		report.Folder = h.Path(home.FolderFollow)
 	}
 	err = report.fsck(ctx, fsm.Config{Region: h.Identity.Region, Own: h.Document}, scratch, progress)
 	return report, err
 }
 
 // FsckCopy is [Fsck] for the copy of another region's ledger. A damaged copy may be deleted; the node makes another.
-func FsckCopy(ctx context.Context, home, regionName, scratch string, progress fsm.Progress) (report FsckReport, err error) {
-	h, err := node.OpenHome(home)
+func FsckCopy(ctx context.Context, dir, regionName, scratch string, progress fsm.Progress) (report FsckReport, err error) {
+	h, err := home.Open(dir)
 	if err != nil {
 		return report, err
 	}
 	if h.Document == nil {
-		return report, fmt.Errorf("fsck: %s has no federation document yet, so it has no copy of another region: start its node once with --join", home)
+		return report, fmt.Errorf("fsck: %s has no federation document yet, so it has no copy of another region: start its node once with --join", dir)
 	}
 	if _, known := h.Document.Region(regionName); !known || regionName == h.Identity.Region {
-		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no copy of it", regionName, home)
+		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no copy of it", regionName, dir)
 	}
-	report.Home, report.Folder = home, h.Path(node.CopyFolder(h.Document, regionName))
+	report.Home, report.Folder = dir, h.Path(home.CopyFolder(h.Document, regionName))
 	err = report.fsck(ctx, fsm.Config{Region: regionName, Own: h.Document}, scratch, progress)
 	return report, err
 }
@@ -73,12 +73,12 @@ func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch stri
 		return err
 	}
 	defer func() { err = errors.Join(err, st.Close()) }()
-	dir, err := os.MkdirTemp(scratch, "bizra-fsck-")
+	tmp, err := os.MkdirTemp(scratch, "bizra-fsck-")
 	if err != nil {
 		return fmt.Errorf("fsck: %w", err)
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	again, err := pebblestore.Open(filepath.Join(dir, "state"), pebblestore.Options{Series: fsm.Series()})
+	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
+	again, err := pebblestore.Open(filepath.Join(tmp, "state"), pebblestore.Options{Series: fsm.Series()})
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 // TestFsckChangesNothing: operators often run fsck as root. The node could not read files that root creates in its home.
@@ -60,8 +61,8 @@ func contents(t *testing.T, dir string) map[string]string {
 // A member that never joined has no document that could name another region.
 func TestFsckOfACopyBeforeJoining(t *testing.T) {
 	dir := t.TempDir()
-	if err := errors.Join(os.WriteFile(filepath.Join(dir, node.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"member"}`), 0o600),
-		testfed.Key("member").Save(filepath.Join(dir, node.FileNodeKey))); err != nil {
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, home.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"member"}`), 0o600),
+		testfed.Key("member").Save(filepath.Join(dir, home.FileNodeKey))); err != nil {
 		t.Fatal(err)
 	}
 	_, err := FsckCopy(t.Context(), dir, "b", t.TempDir(), func(string, int64, int64) {})

@@ -8,14 +8,14 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/keyfile"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 )
 
 // Readmission creates the next version of a federation document, in which a region returns after it lied or was recovered.
 // The region continues the ledger of this home's voter and keeps the given entries. addresses are those of this voter for other regions.
 // If there are none, those in the document stay.
-func Readmission(h *node.Home, inForce *federation.Document, keeps federation.Kept, addresses []string) (*federation.Document, error) {
+func Readmission(h *home.Home, inForce *federation.Document, keeps federation.Kept, addresses []string) (*federation.Document, error) {
 	if !h.Votes() {
 		return nil, fmt.Errorf("%s is the home of a member: use that of a voter. If the region has none left, run `bizra region recover` first", h.Dir)
 	}
@@ -39,15 +39,15 @@ func Readmission(h *node.Home, inForce *federation.Document, keeps federation.Ke
 
 // nextGeneration creates the next version of a federation document, in which the home's region continues its ledger as its next generation.
 // It saves the region's new keys in the home. They are used as soon as the document is in force.
-func nextGeneration(h *node.Home, was *federation.Document) (*federation.Document, error) {
+func nextGeneration(h *home.Home, was *federation.Document) (*federation.Document, error) {
 	next := was.Next()
 	own, ok := next.Region(h.Identity.Region)
 	if !ok {
 		return nil, fmt.Errorf("region %s is no longer part of the federation: add it with `bizra federation extend`", h.Identity.Region)
 	}
 	own.Generation, own.Keeps, own.FormerLogKeys = next.Version, federation.Kept{}, nil
-	for name, public := range map[string]*federation.Key{node.FileLogKey: &own.LogKey, node.FileCosignKey: &own.CosignKey} {
-		path := h.Path(node.KeyFile(name, own.Generation))
+	for name, public := range map[string]*federation.Key{home.FileLogKey: &own.LogKey, home.FileCosignKey: &own.CosignKey} {
+		path := h.Path(home.KeyFile(name, own.Generation))
 		key, err := keyfile.Open(path, nil) // exists after an earlier attempt, or if the operator has created it
 		if errors.Is(err, fs.ErrNotExist) {
 			key, err = newKey(path)

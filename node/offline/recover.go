@@ -25,7 +25,8 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/internal/closers"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -51,14 +52,14 @@ type RecoveryConfig struct {
 // Recovery begins a new generation of a region that has lost most of its disks. It uses the home of one surviving
 // voter, or of a member if no voter is left. The home does not change before [Recovery.Commit].
 type Recovery struct {
-	home    *node.Home
+	home    *home.Home
 	raft    *region.Recovery
 	host    host.Host
 	store   store.Store
 	machine *fsm.Machine
 	log     *slog.Logger
 	texts   string
-	closers []func() error // in the order in which the parts were opened
+	closers closers.List
 
 	cosigners []pci.Signer // further operators who must sign
 
@@ -96,18 +97,18 @@ type RecoveryNode struct {
 // OpenRecovery copies the home's state, adds entries that only other nodes have, and creates the report.
 func OpenRecovery(ctx context.Context, cfg RecoveryConfig) (r *Recovery, err error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	home, err := node.LockHome(cfg.Home)
+	h, err := home.Lock(cfg.Home)
 	if err != nil {
 		return nil, err
 	}
-	r = &Recovery{home: home, log: cfg.Log, texts: cfg.Texts, closers: []func() error{home.Unlock}}
+	r = &Recovery{home: h, log: cfg.Log, texts: cfg.Texts, closers: closers.List{h.Unlock}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(fmt.Errorf("recover the region: %w", err), r.Close())
 			r = nil
 		}
 	}()
-	if home.Document == nil {
+	if h.Document == nil {
 		return r, fmt.Errorf("%s has no ledger: its node has never reached the region", cfg.Home)
 	}
 	if err := r.open(); err != nil {
@@ -129,20 +130,20 @@ func (r *Recovery) open() (err error) {
 	if r.home.Votes() {
 		r.raft, err = region.OpenRecovery(r.home.Dir, id, copyStore, r.log)
 	} else {
-		r.raft, err = region.OpenMemberRecovery(r.home.Dir, r.home.Path(node.FolderFollow), id, copyStore, r.log)
+		r.raft, err = region.OpenMemberRecovery(r.home.Dir, r.home.Path(home.FolderFollow), id, copyStore, r.log)
 	}
 	if err != nil {
 		return err
 	}
-	r.closers = append(r.closers, r.raft.Close)
+	r.closers.Add(r.raft.Close)
 	if r.store, err = pebblestore.Open(r.raft.Dir, pebblestore.Options{Series: fsm.Series(), Logger: r.log}); err != nil {
 		return err
 	}
-	r.closers = append(r.closers, r.store.Close)
+	r.closers.Add(r.store.Close)
 	if r.machine, err = fsm.Open(r.store, fsm.Config{Region: r.home.Identity.Region, Own: r.home.Document}); err != nil {
 		return err
 	}
-	r.closers = append(r.closers, r.machine.Close)
+	r.closers.Add(r.machine.Close)
 	r.Report.Own = r.machine.Size()
 	if r.Report.Own == 0 {
 		return errors.New("this home has no ledger to continue with")
@@ -164,7 +165,7 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 	if r.host, err = p2p.NewHost(p2p.Config{Key: r.home.NodeKey}); err != nil {
 		return err
 	}
-	r.closers = append(r.closers, r.host.Close)
+	r.closers.Add(r.host.Close)
 	asker := link.Asker{Host: r.host, Region: r.home.Identity.Region, Timeout: recoveryAskTimeout, OnStatus: func(peer.ID, *link.NodeStatus) {}}
 	voters, err := r.findNodes(join)
 	if err != nil {
@@ -258,7 +259,7 @@ func (r *Recovery) findNodes(join []string) (voters int, err error) {
 	case r.Report.Survivor == "":
 		return 0, errors.New("this node is no longer a voter of its region: recover the region on a voter")
 	}
-	book, foreign := p2p.OpenAddressBook(r.home.Path(node.FilePeers), r.log), slices.Concat(slices.Collect(maps.Values(r.otherRegions()))...)
+	book, foreign := p2p.OpenAddressBook(r.home.Path(home.FilePeers), r.log), slices.Concat(slices.Collect(maps.Values(r.otherRegions()))...)
 	for _, id := range book.Peers() {
 		at.AddAddrs(id, book.Addresses(id), peerstore.TempAddrTTL)
 		if !slices.Contains(foreign, id) {
@@ -381,7 +382,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 	if err := r.raft.Install(applied); err != nil {
 		return err
 	}
-	return os.RemoveAll(r.home.Path(node.FolderFollow))
+	return os.RemoveAll(r.home.Path(home.FolderFollow))
 }
 
 // begin appends the recovery entry, and returns the index of its command. The entry contains the ledger's size and
@@ -468,10 +469,4 @@ func (r *Recovery) apply(command []byte) (index uint64, rec fsm.Receipt, err err
 }
 
 // Close ends the recovery. Without [Recovery.Commit], nothing has changed.
-func (r *Recovery) Close() (err error) {
-	for _, closePart := range slices.Backward(r.closers) {
-		err = errors.Join(err, closePart())
-	}
-	r.closers = nil
-	return err
-}
+func (r *Recovery) Close() error { return r.closers.Close() }

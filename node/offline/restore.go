@@ -11,35 +11,35 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/durable"
-	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
 )
 
 // Restore executes every entry of a backup, and makes the result the state of a new member. The member can then follow its region,
 // or the region can continue with it ([OpenRecovery]). If Restore is interrupted, the next call continues.
 func Restore(ctx context.Context, dir string, backup audit.Source, progress func(done, total int64)) (report audit.Report, err error) {
-	home, err := node.LockHome(dir)
+	h, err := home.Lock(dir)
 	if err != nil {
 		return report, err
 	}
-	defer func() { err = errors.Join(err, home.Unlock()) }()
-	if home.Votes() {
+	defer func() { err = errors.Join(err, h.Unlock()) }()
+	if h.Votes() {
 		return report, fmt.Errorf("restore: %s is the home of a voter. A voter from a backup could vote twice: restore into the home of a new member", dir)
 	}
-	if _, err := os.Stat(home.Path(node.FolderFollow)); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(h.Path(home.FolderFollow)); !errors.Is(err, os.ErrNotExist) {
 		return report, errors.Join(err, fmt.Errorf("restore: %s has a ledger already: restore into a new home", dir))
 	}
-	st, err := pebblestore.Open(home.Path(node.FolderRestoring), pebblestore.Options{Series: fsm.Series(), MemTableBytes: node.StateMemTableBytes, Logger: slog.New(slog.DiscardHandler)})
+	st, err := pebblestore.Open(h.Path(home.FolderRestoring), pebblestore.Options{Series: fsm.Series(), MemTableBytes: pebblestore.BusyMemTableBytes, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return report, fmt.Errorf("restore: %w", err)
 	}
-	report, err = audit.Run(ctx, audit.Config{Source: backup, Store: st, Document: home.Document, Progress: progress})
-	if err == nil && report.Region != home.Identity.Region {
-		err = fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q", report.Region, dir, home.Identity.Region)
+	report, err = audit.Run(ctx, audit.Config{Source: backup, Store: st, Document: h.Document, Progress: progress})
+	if err == nil && report.Region != h.Identity.Region {
+		err = fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q", report.Region, dir, h.Identity.Region)
 	}
 	if err := errors.Join(err, st.Sync(), st.Close()); err != nil {
 		return report, err
 	}
-	if err := os.Rename(home.Path(node.FolderRestoring), home.Path(node.FolderFollow)); err != nil {
+	if err := os.Rename(h.Path(home.FolderRestoring), h.Path(home.FolderFollow)); err != nil {
 		return report, fmt.Errorf("restore: %w", err)
 	}
 	return report, durable.SyncDirs(dir)

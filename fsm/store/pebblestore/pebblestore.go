@@ -35,6 +35,10 @@ import (
 	"github.com/bizra/bizra/internal/filelimit"
 )
 
+// BusyMemTableBytes is the size of a memtable for a region's own state. A busy region fills 16 MiB in a second, and
+// most of these records are overwritten or deleted within seconds. Copies of other regions have smaller memtables.
+const BusyMemTableBytes = 64 << 20
+
 const (
 	cacheBytesDefault = 32 << 20
 	cacheBytesMin     = 1 << 20

@@ -1,4 +1,4 @@
-package node
+package home
 
 import (
 	"cmp"
@@ -22,8 +22,12 @@ func KeyFile(name string, since int64) string {
 	return fmt.Sprintf("%s-%d.key", strings.TrimSuffix(name, ".key"), since)
 }
 
-// regionKeys returns the keys of the region in a federation document. The error matches [fs.ErrNotExist] if the home does not have them.
-func (h *Home) regionKeys(r *federation.Region) (link.RegionKeys, error) {
+// RegionKeys returns the keys that a federation document lists for the home's region. The error matches [fs.ErrNotExist] if the home does not have them.
+func (h *Home) RegionKeys(d *federation.Document) (link.RegionKeys, error) {
+	r, err := h.Region(d)
+	if err != nil {
+		return link.RegionKeys{}, err
+	}
 	h.keysMu.Lock()
 	defer h.keysMu.Unlock()
 	for _, k := range []struct {
@@ -50,22 +54,9 @@ func (h *Home) regionKeys(r *federation.Region) (link.RegionKeys, error) {
 	return h.Keys, nil
 }
 
-func (n *Node) regionKeys() (link.RegionKeys, error) {
-	r, err := n.ownRegion()
-	if err != nil {
-		return link.RegionKeys{}, err
-	}
-	return n.home.regionKeys(r)
-}
-
-func (n *Node) cosignKey() (pci.Signer, error) {
-	keys, err := n.regionKeys()
-	return keys.Cosign, err
-}
-
-// keysInAgent reports whether an SSH agent holds a key of the region.
-func (n *Node) keysInAgent() bool {
-	keys, err := n.regionKeys()
+// KeysInAgent reports whether an SSH agent holds a key of the region.
+func (h *Home) KeysInAgent(d *federation.Document) bool {
+	keys, err := h.RegionKeys(d)
 	if err != nil {
 		return false
 	}
@@ -74,36 +65,37 @@ func (n *Node) keysInAgent() bool {
 	return !log || !cosign
 }
 
-// checkAgent returns an error if an SSH agent should hold a key of the region but does not have it now.
-func checkAgent(keys link.RegionKeys) error {
+// CheckAgent returns an error if an SSH agent should hold a key of the region but does not have it now.
+func CheckAgent(keys link.RegionKeys) error {
 	return cmp.Or(keyfile.Check(keys.Log), keyfile.Check(keys.Cosign))
 }
 
-// ownRegionKeys returns the region's keys if this home has them, for a node that becomes a voter.
-func (n *Node) ownRegionKeys() (link.RegionKeys, error) {
-	keys, err := n.regionKeys()
+// KeysIfPresent is RegionKeys for a node that becomes a voter. Missing keys are not an error, because the leader may send them.
+func (h *Home) KeysIfPresent(d *federation.Document) (link.RegionKeys, error) {
+	keys, err := h.RegionKeys(d)
 	if errors.Is(err, fs.ErrNotExist) {
 		return link.RegionKeys{}, nil
 	}
-	return keys, cmp.Or(err, checkAgent(keys))
+	return keys, cmp.Or(err, CheckAgent(keys))
 }
 
-func (n *Node) ownRegion() (*federation.Region, error) {
-	r, ok := n.Document().Region(n.home.Identity.Region)
+// Region returns the home's region in a federation document.
+func (h *Home) Region(d *federation.Document) (*federation.Region, error) {
+	r, ok := d.Region(h.Identity.Region)
 	if !ok {
-		return nil, fmt.Errorf("the federation document has no region %q", n.home.Identity.Region)
+		return nil, fmt.Errorf("the federation document has no region %q", h.Identity.Region)
 	}
 	return r, nil
 }
 
-// saveRegionKeys writes the region's keys that the leader has sent.
-func (n *Node) saveRegionKeys(keys link.RegionKeys) error {
-	r, err := n.ownRegion()
+// SaveRegionKeys writes the region's keys that the leader has sent.
+func (h *Home) SaveRegionKeys(d *federation.Document, keys link.RegionKeys) error {
+	r, err := h.Region(d)
 	if err != nil {
 		return err
 	}
 	for name, key := range map[string]pci.Signer{FileLogKey: keys.Log, FileCosignKey: keys.Cosign} {
-		path := n.home.Path(KeyFile(name, r.KeysSince()))
+		path := h.Path(KeyFile(name, r.KeysSince()))
 		was, err := keyfile.Open(path, nil)
 		if err == nil && was.Public() == key.Public() {
 			continue
@@ -118,6 +110,6 @@ func (n *Node) saveRegionKeys(keys link.RegionKeys) error {
 			return err
 		}
 	}
-	_, err = n.home.regionKeys(r)
+	_, err = h.RegionKeys(d)
 	return err
 }

@@ -1,4 +1,8 @@
-package node
+// Package home reads and writes a node's data directory: its identity, its keys and its federation documents.
+//
+// It names the files and folders, checks that they fit together, and locks the directory while a node runs. It does not open the
+// stores or Raft's log.
+package home
 
 import (
 	"bytes"
@@ -39,7 +43,8 @@ const (
 	FolderFollow     = "follow"             // a member's state
 	FolderRestoring  = "restoring"          // the same, while a backup is being restored
 	FolderState      = "state"              // a voter's state
-	folderRaft       = "raft"               // a voter's Raft log and votes
+	FolderRaft       = "raft"               // a voter's Raft log and votes
+	FolderCopies     = "copies"             // a voter's copies of the ledgers of other regions
 )
 
 const homeVersion = 1
@@ -74,12 +79,12 @@ type Home struct {
 	lock io.Closer // held while a node runs; nil in the simulator
 }
 
-// ErrHomeInUse is returned if a node is already running with the home.
-var ErrHomeInUse = errors.New("a node already runs with this home: stop it first, or choose another home")
+// ErrInUse is returned if a node is already running with the home.
+var ErrInUse = errors.New("a node already runs with this home: stop it first, or choose another home")
 
-// LockHome opens a home and locks it, so that no other process can run a node with it.
-func LockHome(dir string) (*Home, error) {
-	h, err := OpenHome(dir)
+// Lock opens a home and locks it, so that no other process can run a node with it.
+func Lock(dir string) (*Home, error) {
+	h, err := Open(dir)
 	if err == nil {
 		err = CheckOwner(dir)
 	}
@@ -91,7 +96,7 @@ func LockHome(dir string) (*Home, error) {
 		return nil, fmt.Errorf("open home: %w", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open home %s: %w (%w)", dir, ErrHomeInUse, err)
+		return nil, fmt.Errorf("open home %s: %w (%w)", dir, ErrInUse, err)
 	}
 	return h, nil
 }
@@ -108,7 +113,7 @@ func InUse(dir string) (bool, error) {
 	return false, lock.Close()
 }
 
-// Unlock releases the lock of [LockHome].
+// Unlock releases the lock of [Lock].
 func (h *Home) Unlock() error {
 	if h.lock == nil {
 		return nil
@@ -124,8 +129,8 @@ var ErrNoHome = errors.New("not a node's home")
 // Path returns the path of a file or folder in the home.
 func (h *Home) Path(name string) string { return filepath.Join(h.Dir, name) }
 
-// FillHome copies a home from a read-only folder, such as a mounted secret, unless dir is a home already.
-func FillHome(dir, from string) error {
+// Fill copies a home from a read-only folder, such as a mounted secret, unless dir is a home already.
+func Fill(dir, from string) error {
 	if _, err := os.Stat(filepath.Join(dir, FileNode)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -158,8 +163,8 @@ func FillHome(dir, from string) error {
 	return nil
 }
 
-// OpenHome reads a home and checks that its files are consistent.
-func OpenHome(dir string) (*Home, error) {
+// Open reads a home and checks that its files are consistent.
+func Open(dir string) (*Home, error) {
 	h := &Home{Dir: dir}
 	if err := h.checkNotEmptied(); err != nil {
 		return nil, err
@@ -238,7 +243,7 @@ func (h *Home) check() error {
 	if !ok {
 		return fmt.Errorf("open home: the federation document has no region %q (see %s)", h.Identity.Region, FileNode)
 	}
-	_, err := h.regionKeys(r)
+	_, err := h.RegionKeys(h.Document)
 	if err == nil || r.KeysSince() > 0 || h.Identity.Role != RoleVoter && errors.Is(err, fs.ErrNotExist) {
 		return nil // such a voter does everything except sign; its status says why
 	}
@@ -250,7 +255,7 @@ func (h *Home) Votes() bool {
 	if h.Identity.Role == RoleVoter {
 		return true
 	}
-	_, err := os.Stat(h.Path(folderRaft))
+	_, err := os.Stat(h.Path(FolderRaft))
 	return err == nil
 }
 
@@ -268,8 +273,8 @@ func (h *Home) SaveDocument(d *federation.Document) error {
 	return h.check()
 }
 
-// hasDocument reports whether the home's current or an earlier document has this digest. Every document matches nil.
-func (h *Home) hasDocument(digest *[32]byte) (bool, error) {
+// HasDocument reports whether the home's current or an earlier document has this digest. Every document matches nil.
+func (h *Home) HasDocument(digest *[32]byte) (bool, error) {
 	if digest == nil || h.Document.Digest() == *digest {
 		return true, nil
 	}
@@ -301,8 +306,8 @@ func readFile(path string) ([]byte, error) {
 	return os.ReadFile(path) //nolint:gosec // a path below the home that the operator named
 }
 
-// ErrForeignHome is returned if root uses the home of another user.
-var ErrForeignHome = errors.New("this home belongs to another user")
+// ErrForeign is returned if root uses the home of another user.
+var ErrForeign = errors.New("this home belongs to another user")
 
 // CheckOwner returns an error if root uses the home of another user. That user could not use the files that root
 // creates, and the user's node and hooks would then fail. A home that does not exist yet belongs to the owner of its
@@ -329,11 +334,11 @@ func checkUser(uid int, owner uint32, dir string) error {
 	if u, err := user.LookupId(fmt.Sprint(owner)); err == nil {
 		name = u.Username
 	}
-	return fmt.Errorf("open home: %w, and that user could not use the files that root creates in %s: run the command as that user, with `sudo -u %s`", ErrForeignHome, dir, name)
+	return fmt.Errorf("open home: %w, and that user could not use the files that root creates in %s: run the command as that user, with `sudo -u %s`", ErrForeign, dir, name)
 }
 
-// withAdvice adds advice to an error about a file in the home. It returns other errors unchanged.
-func withAdvice(home string, err error) error {
+// WithAdvice adds advice to an error about a file in the home. It returns other errors unchanged.
+func WithAdvice(home string, err error) error {
 	file, ok := errors.AsType[*fs.PathError](err)
 	if !ok || !strings.HasPrefix(file.Path, filepath.Clean(home)+string(filepath.Separator)) {
 		return err
@@ -353,4 +358,12 @@ func withAdvice(home string, err error) error {
 		}
 	}
 	return err
+}
+
+// CopyFolder returns the folder of a region's copy. Each generation has its own, because it has another ledger.
+func CopyFolder(d *federation.Document, region string) string {
+	if r, ok := d.Region(region); ok && r.Generation > 0 {
+		return filepath.Join(FolderCopies, fmt.Sprintf("%s@%d.copy", region, r.Generation))
+	}
+	return filepath.Join(FolderCopies, region+".copy") // the suffix makes a name of only dots safe
 }

@@ -1,4 +1,4 @@
-package node
+package home
 
 import (
 	"errors"
@@ -17,7 +17,7 @@ func TestRootKeepsOutOfHomes(t *testing.T) {
 		refused bool
 	}{{0, 0, false}, {1000, 1000, false}, {0, 54321, true}} {
 		err := checkUser(c.uid, c.owner, "eu-1")
-		if errors.Is(err, ErrForeignHome) != c.refused || c.refused && !strings.Contains(err.Error(), "sudo -u #54321") {
+		if errors.Is(err, ErrForeign) != c.refused || c.refused && !strings.Contains(err.Error(), "sudo -u #54321") {
 			t.Errorf("user %d and a home of user %d: %v", c.uid, c.owner, err)
 		}
 	}
@@ -37,7 +37,7 @@ func TestAdvice(t *testing.T) {
 		{os.NewSyscallError("bind", syscall.EACCES), ""},
 	} {
 		err := fmt.Errorf("start: %w", c.err)
-		got := withAdvice("./eu-1", err)
+		got := WithAdvice("./eu-1", err)
 		if !errors.Is(got, c.err) || (got.Error() == err.Error()) != (c.says == "") || !strings.Contains(strings.ReplaceAll(got.Error(), "./eu-1", "eu-1"), c.says) {
 			t.Errorf("%v becomes %q, which should say %q", err, got, c.says)
 		}
