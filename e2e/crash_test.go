@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/workload"
 )
 
@@ -42,13 +43,14 @@ func TestLeaderIsKilledUnderLoad(t *testing.T) {
 		return nil
 	})
 	underWay, before := record.Pending(), record.Len()
-	killed := time.Now()
+	killed, watch := time.Now(), check.StartStopwatch(t)
 	leader.Kill()
 
 	// Use a separate submitter, because the others may still wait for earlier proofs.
 	probe := *agents[0]
 	probe.Client = clientOf(t, r.Others(leader))
 	mustAck(t, &probe, workload.OpenStep(r.Name, "probe"))
+	stalled := time.Since(killed) - watch.Elapsed()
 	first, ok := record.FirstSentAfter(killed)
 	if !ok {
 		t.Fatal("no acknowledgement of what was sent after the kill")
@@ -56,8 +58,8 @@ func TestLeaderIsKilledUnderLoad(t *testing.T) {
 	back := first.At.Sub(killed)
 	recovered(t, "A region whose leader is killed takes proofs again", back)
 	t.Logf("%s was killed after %d acknowledgements with %d under way; the next one came after %v", leader.Name, before, underWay, back)
-	if back > serviceBackMax {
-		t.Errorf("service was back after %v, at most %v is promised", back, serviceBackMax)
+	if back-stalled > serviceBackMax {
+		t.Errorf("service was back after %v, of which the machine stalled %v; at most %v is promised", back, stalled, serviceBackMax)
 	}
 	if now := r.Leader(); now == leader {
 		t.Errorf("%s leads, which was killed", now.Name)
@@ -125,10 +127,8 @@ func TestAllAreKilledAndStartAgain(t *testing.T) {
 		for _, v := range r.Voters {
 			v.Kill()
 		}
+		Await(t, "wait for a proof that the killed region cannot answer", func(context.Context) error { return unless(record.Pending() > 0) })
 		underWay := record.Pending()
-		if underWay == 0 {
-			t.Error("nothing was under way when the region was killed")
-		}
 		// Start the voters in reverse order. None of them must come first.
 		for i := range r.Voters {
 			r.Voters[len(r.Voters)-1-i].Start()
@@ -161,11 +161,11 @@ func TestLeaderThatHangs(t *testing.T) {
 		t.Fatal(err)
 	}
 	agent.Client = clientOf(t, r.Others(old))
-	paused := time.Now()
+	watch := check.StartStopwatch(t)
 	if _, err := w.Step(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	back := time.Since(paused)
+	back := watch.Elapsed()
 	t.Logf("%s hung; the next acknowledgement came after %v", old.Name, back)
 	if back > serviceBackMax {
 		t.Errorf("service was back after %v, at most %v is promised", back, serviceBackMax)

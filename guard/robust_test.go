@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/internal/check"
 )
 
 func bash(command string) guard.Call {
@@ -35,7 +36,7 @@ func TestCutAndJoined(t *testing.T) {
 	all := commands(t)
 	g := guard.New(guard.Config{})
 	joints := []string{"", " ", "\n", ";", "|", "&&", "$(", ")", "`", "\"", "'", "{", "}", "<<E\n", "<(", "${", "[[", "((", " while ", " do ", " case "}
-	slowest, which := time.Duration(0), ""
+	slowest, which, watch := time.Duration(0), "", check.StartStopwatch(t)
 	for range 2_000 {
 		var b strings.Builder
 		for range 1 + random.IntN(6) {
@@ -44,11 +45,11 @@ func TestCutAndJoined(t *testing.T) {
 			b.WriteString(c[from : from+random.IntN(len(c)-from+1)])
 			b.WriteString(joints[random.IntN(len(joints))])
 		}
-		begin := time.Now()
+		begin := watch.Elapsed()
 		if call := bash(b.String()); panicked(call, g.Examine(call)) {
 			t.Errorf("panicked for %q", b.String())
 		}
-		if d := time.Since(begin); d > slowest {
+		if d := watch.Elapsed() - begin; d > slowest {
 			slowest, which = d, b.String()
 		}
 	}

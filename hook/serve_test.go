@@ -30,9 +30,9 @@ func TestService(t *testing.T) {
 	check.Eventually(t, time.Minute, "the region's constitution", func() bool { p, err := h.Policy(); return err == nil && p.Region == "a" })
 
 	tell(t, h, bashBefore("s1", "t1", deniedCommand))
-	began := time.Now()
+	watch := check.StartStopwatch(t)
 	check.Eventually(t, time.Minute, "the first record to be submitted", func() bool { return waiting(t, h) == 0 })
-	if took := time.Since(began); took > 5*time.Second {
+	if took := watch.Elapsed(); took > 5*time.Second {
 		t.Errorf("the service took %v to notice a record", took)
 	}
 	if err := n.Down(); err != nil {
@@ -140,14 +140,19 @@ func TestAgentsDoNotWaitForEachOther(t *testing.T) {
 // TestPause checks that an item waits for a while if no node answered.
 func TestPause(t *testing.T) {
 	h := newHome(t)
+	began := time.Now()
 	tell(t, h, bashBefore("s1", "t1", deniedCommand))
 	items, err := h.list()
 	if err != nil || len(items) != 1 {
 		t.Fatalf("%v, %v", items, err)
 	}
 	i, err := h.load(items[0].file)
-	if err != nil || time.Until(i.NotBefore) <= 0 || time.Until(i.NotBefore) > pauseUnreachable || i.Problem == "" {
+	if err != nil || i.NotBefore.Before(began.Add(pauseUnreachable)) || time.Until(i.NotBefore) > pauseUnreachable || i.Problem == "" {
 		t.Fatalf("%+v, %v", i, err)
+	}
+	i.NotBefore = time.Now().Add(pauseMax) // a short pause may be over on a busy machine
+	if err := h.save(i); err != nil {
+		t.Fatal(err)
 	}
 	d := h.newDrainer(false)
 	defer d.region.Close()

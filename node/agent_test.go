@@ -51,11 +51,11 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	var committed int64
 	commit := func(session string) {
 		t.Helper()
-		began := time.Now()
+		watch := check.StartStopwatch(t)
 		if _, err := c.OpenSession(t.Context(), session, client.Sender{Key: testfed.Key("builder")}); err != nil {
 			t.Fatal(err)
 		}
-		if took := time.Since(began); took > 2*time.Second {
+		if took := watch.Elapsed(); took > 2*time.Second {
 			t.Errorf("the proof of session %s took %v", session, took)
 		}
 		committed = status().Ledger.Size

@@ -104,7 +104,7 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 			var silent atomic.Int32
 			member := newHostWith(t, Config{Key: testfed.Key("member"), Listen: []string{onTCP, onQUIC}})
 			pin := fed.Document.Digest()
-			began := time.Now()
+			watch := check.StartStopwatch(t)
 			joined, err := Join(t.Context(), member, JoinConfig{
 				Addresses: []string{deadAddress(t), silentAddress(t, &silent), multiaddr(r.hosts[0])},
 				Region:    "a", Pin: &pin, Invitation: invite(t, fed, "a", testfed.Key("member")), Logger: quiet()})
@@ -114,7 +114,7 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 			if silent.Load() == 0 {
 				t.Error("the silent peer was never tried: the test shows nothing")
 			}
-			if d := time.Since(began); d > 4*time.Second {
+			if d := watch.Elapsed(); d > 4*time.Second {
 				t.Errorf("took %v: one silent peer held up the others", d)
 			}
 			if joined.From != r.hosts[0].ID() || joined.Document.Digest() != pin || joined.Role != "member" {

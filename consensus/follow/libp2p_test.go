@@ -149,9 +149,9 @@ func TestOverLibp2p(t *testing.T) {
 	}
 	for range 20 { // much more often than heartbeats
 		o.grow(1)
-		began := time.Now()
+		watch := check.StartStopwatch(t)
 		r.reaches(t, o)
-		if d := time.Since(began); d > 2*time.Second {
+		if d := watch.Elapsed(); d > 2*time.Second {
 			t.Fatalf("an entry came after %v", d)
 		}
 	}
