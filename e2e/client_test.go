@@ -46,18 +46,14 @@ func asPythonWrites(t *testing.T, r *Region, agent *workload.Agent) {
 	if bytes.Equal(wire, env.Canonical()) || !bytes.Contains(wire, []byte(`": `)) || !bytes.Contains(wire, []byte(`\ud83d\ude00`)) || !isASCII(wire) {
 		t.Fatalf("this is not how json.dumps writes: %s", wire)
 	}
-	res, err := http.Post(r.Voters[1].Ready.HTTP+"/v1/proofs", "application/json; charset=utf-8", bytes.NewReader(wire))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer res.Body.Close()
+	status, answer := post(t, r.Voters[1], "application/json; charset=utf-8", wire)
 	var got client.Receipt
-	if err := json.NewDecoder(res.Body).Decode(&got); err != nil {
+	if err := json.Unmarshal(answer, &got); err != nil {
 		t.Fatal(err)
 	}
 	digest := env.Digest()
-	if res.StatusCode != http.StatusOK || !got.Accepted() || got.Digest != hex.EncodeToString(digest[:]) || got.State != "active" {
-		t.Fatalf("answered %d %+v", res.StatusCode, got)
+	if status != http.StatusOK || !got.Accepted() || got.Digest != hex.EncodeToString(digest[:]) || got.State != "active" {
+		t.Fatalf("answered %d %+v", status, got)
 	}
 	acked := workload.Acked{Envelope: env, Receipt: got}
 	checkVoters(t, r.Voters, []workload.Acked{opened, acked})

@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -191,7 +192,8 @@ func (b *bench) nonce(t *testing.T) [32]byte {
 
 func (b *bench) size(t *testing.T) int64 {
 	t.Helper()
-	s, err := b.r.Leader().Status(t.Context())
+	awaitEqual(t, b.r.Voters) // a new leader may not have applied the last entry yet
+	s, err := b.target.Status(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -231,26 +233,38 @@ type answerOf struct {
 	Index  *int64    `json:"index"`
 }
 
+// post submits a body with plain HTTP. Like a client, it repeats the request while the node says that the region has no leader.
+func post(t *testing.T, n *Node, media string, body []byte) (status int, answer []byte) {
+	t.Helper()
+	Await(t, "wait until "+n.Name+" can take proofs", func(context.Context) error {
+		res, err := http.Post(n.Ready.HTTP+"/v1/proofs", media, bytes.NewReader(body))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer res.Body.Close()
+		if answer, err = io.ReadAll(res.Body); err != nil {
+			t.Fatal(err)
+		}
+		if status = res.StatusCode; status == http.StatusServiceUnavailable {
+			return fmt.Errorf("%s: %s", res.Status, answer)
+		}
+		return nil
+	})
+	return status, answer
+}
+
 func proofsAreRefused(t *testing.T, b *bench) {
 	codes := map[pci.Code]bool{}
 	for _, c := range b.badProofs(t) {
 		t.Run(c.name, func(t *testing.T) {
 			before := b.size(t)
-			res, err := http.Post(b.target.Ready.HTTP+"/v1/proofs", client.MediaJSON, bytes.NewReader(c.body))
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer res.Body.Close()
-			body, err := io.ReadAll(res.Body)
-			if err != nil {
-				t.Fatal(err)
-			}
+			status, body := post(t, b.target, client.MediaJSON, c.body)
 			var a answerOf
 			if err := json.Unmarshal(body, &a); err != nil {
 				t.Fatalf("%v: %s", err, body)
 			}
-			if res.StatusCode != c.status || a.Code == nil || *a.Code != c.code {
-				t.Fatalf("answered %d %s, want %d %v", res.StatusCode, body, c.status, c.code)
+			if status != c.status || a.Code == nil || *a.Code != c.code {
+				t.Fatalf("answered %d %s, want %d %v", status, body, c.status, c.code)
 			}
 			codes[c.code] = true
 			if grew := b.size(t) - before; grew != 0 != c.entry || (a.Index != nil) != c.entry {
@@ -272,13 +286,9 @@ func linesAreRefused(t *testing.T, b *bench) {
 		return string(env.Canonical())
 	}
 	body := strings.Join([]string{good("line-1"), "", "{}", good("line-4"), `{"a":` + strings.Repeat("1", pci.EnvelopeBytesMax) + "}", good("line-6")}, "\n")
-	res, err := http.Post(b.target.Ready.HTTP+"/v1/proofs", client.MediaNDJSON, strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer res.Body.Close()
+	status, answer := post(t, b.target, client.MediaNDJSON, []byte(body))
 	var codes []pci.Code
-	lines := bufio.NewScanner(res.Body)
+	lines := bufio.NewScanner(bytes.NewReader(answer))
 	for lines.Scan() {
 		var a answerOf
 		if err := json.Unmarshal(lines.Bytes(), &a); err != nil || a.Code == nil {
@@ -287,8 +297,8 @@ func linesAreRefused(t *testing.T, b *bench) {
 		codes = append(codes, *a.Code)
 	}
 	want := fmt.Sprint([]pci.Code{pci.Success, pci.RejectSchema, pci.RejectSchema, pci.Success, pci.RejectSchema, pci.Success})
-	if res.StatusCode != http.StatusOK || fmt.Sprint(codes) != want {
-		t.Errorf("answered %d with %v, want %v", res.StatusCode, codes, want)
+	if status != http.StatusOK || fmt.Sprint(codes) != want {
+		t.Errorf("answered %d with %v, want %v", status, codes, want)
 	}
 }
 

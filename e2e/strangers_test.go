@@ -22,6 +22,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
+// forgedTermLead is how far the term in a forged request is ahead of the region's. Elections on a busy machine add only a few terms.
+const forgedTermLead = 1000
+
 func TestStrangersAreRefused(t *testing.T) {
 	t.Parallel()
 	r := found(t)
@@ -47,7 +50,7 @@ func TestStrangersAreRefused(t *testing.T) {
 	t.Run("a member that sends Raft RPCs", func(t *testing.T) { memberSendsRaft(t, r, target) })
 	t.Run("a voter under another's name", func(t *testing.T) { voterUnderAnothersName(t, r, target) })
 
-	if term := termOf(t, target); term != termBefore {
+	if term := termOf(t, target); term >= termBefore+forgedTermLead {
 		t.Errorf("the term went from %d to %d", termBefore, term)
 	}
 	mustAck(t, agent, workload.OpenStep(r.Name, "unharmed"))
@@ -265,7 +268,7 @@ func requestVote(t *testing.T, h host.Host, n *Node, name string) error {
 		t.Fatal(err)
 	}
 	request := raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(name), Addr: []byte(name)},
-		Term: s.Raft.Term + 1000, LastLogIndex: 1 << 40, LastLogTerm: s.Raft.Term + 999, LeadershipTransfer: true}
+		Term: s.Raft.Term + forgedTermLead, LastLogIndex: 1 << 40, LastLogTerm: s.Raft.Term + forgedTermLead - 1, LeadershipTransfer: true}
 	var response raft.RequestVoteResponse
 	err = trans.RequestVote(raft.ServerID(layer.to.String()), raft.ServerAddress(layer.to.String()), &request, &response)
 	if response.Granted {

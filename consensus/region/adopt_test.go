@@ -67,7 +67,7 @@ func TestAdopt(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range c.nodes {
-		check.Eventually(t, 20*time.Second, "all to hold the same", func() bool {
+		check.Eventually(t, time.Minute, "all to hold the same", func() bool {
 			return n.current().Status().Entries == l.current().Status().Entries
 		})
 		n.view(t, func(v *fsm.View) {

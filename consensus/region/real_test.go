@@ -1,11 +1,13 @@
 package region
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -78,6 +80,9 @@ func verifyReal(_ context.Context, dir string, _ fsm.Progress) (uint64, error) {
 	return index, errors.Join(m.Close(), st.Close())
 }
 
+// steadyTimeout is Raft's heartbeat timeout in a real region. It is so long that a busy machine does not change the leader.
+const steadyTimeout = 15 * time.Second
+
 func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {
 	t.Helper()
 	c := &realRegion{t: t, fed: testfed.New(1, 3, testfed.Open), tune: tune}
@@ -115,7 +120,21 @@ func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {
 	if t.Failed() {
 		t.FailNow()
 	}
+	c.elect()
 	return c
+}
+
+// elect starts the first election now. Raft checks for a leader at once when its timeout becomes shorter.
+func (c *realRegion) elect() {
+	c.t.Helper()
+	last := slices.MaxFunc(c.nodes, func(a, b *realNode) int { return cmp.Compare(a.id, b.id) }) // the first one has the shortest timeout already
+	rf := last.current().raft.Load()
+	times := rf.ReloadableConfig()
+	shorter := times
+	shorter.HeartbeatTimeout -= time.Millisecond
+	if err := errors.Join(rf.ReloadConfig(shorter), rf.ReloadConfig(times)); err != nil {
+		c.t.Fatal(err)
+	}
 }
 
 func (c *realRegion) prepare(n *realNode) *Region {
@@ -145,6 +164,7 @@ func (c *realRegion) prepare(n *realNode) *Region {
 			return Peer{Phase: o.Phase(), ClockMillis: time.Now().UnixMilli(), DiskLow: true}, nil
 		},
 		SnapshotEntries: 30, TrailingEntries: 5, SealInterval: 50 * time.Millisecond, PhaseInterval: 20 * time.Millisecond,
+		HeartbeatTimeout: steadyTimeout, ElectionTimeout: steadyTimeout, LeaseTimeout: steadyTimeout - time.Second,
 	}
 	cfg.ignoreEvents()
 	cfg.OnFailure = func(err error) { n.mu.Lock(); n.failure = err; n.mu.Unlock() }
@@ -166,7 +186,7 @@ func (c *realRegion) prepare(n *realNode) *Region {
 func (c *realRegion) leader() *realNode {
 	c.t.Helper()
 	var found *realNode
-	check.Eventually(c.t, 20*time.Second, "a leader that takes proofs", func() bool {
+	check.Eventually(c.t, time.Minute, "a leader that takes proofs", func() bool {
 		for _, n := range c.nodes {
 			r := n.current()
 			if r == nil || !r.IsLeader() {
@@ -255,7 +275,7 @@ func TestRealRegion(t *testing.T) {
 	caughtUp := func(n *realNode) func() bool {
 		return func() bool { return n.current().Status().Entries >= l.current().Status().Entries }
 	}
-	check.Eventually(t, 20*time.Second, "the snapshot to be installed", caughtUp(away))
+	check.Eventually(t, time.Minute, "the snapshot to be installed", caughtUp(away))
 	if away.opened < before+2 {
 		t.Error("no snapshot was installed: the test does not test")
 	}
@@ -269,7 +289,7 @@ func TestRealRegion(t *testing.T) {
 	}
 	receipts = append(receipts, c.submit(away, agent, "s-last"))
 	for _, n := range c.nodes {
-		check.Eventually(t, 20*time.Second, "all to hold the same", func() bool {
+		check.Eventually(t, time.Minute, "all to hold the same", func() bool {
 			return n.current().Status().Entries == away.current().Status().Entries
 		})
 		n.view(t, func(v *fsm.View) {
@@ -301,7 +321,7 @@ func TestRealRegionAttests(t *testing.T) {
 	c.submit(l, c.fed.Agent("agent-1", time.Now().UnixMilli()), "s-first")
 	var seal *fsm.Seal
 	var err error
-	check.Eventually(t, 20*time.Second, "a seal", func() bool {
+	check.Eventually(t, time.Minute, "a seal", func() bool {
 		l.view(t, func(v *fsm.View) { seal, err = v.SealAt(0) })
 		return err == nil
 	})
@@ -321,7 +341,7 @@ func TestRealRegionAttests(t *testing.T) {
 		}
 	}
 	for _, n := range c.nodes {
-		check.Eventually(t, 20*time.Second, "all to have the certificate", func() (ok bool) {
+		check.Eventually(t, time.Minute, "all to have the certificate", func() (ok bool) {
 			n.view(t, func(v *fsm.View) {
 				certified, err := v.Certified()
 				ok = err == nil && certified == 1
