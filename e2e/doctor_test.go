@@ -1,11 +1,10 @@
 package e2e
 
 import (
+	"context"
+	"fmt"
 	"regexp"
 	"testing"
-	"time"
-
-	"github.com/bizra/bizra/internal/check"
 )
 
 // TestDoctorOfARegion: a voter announces an address that nobody can reach. The region works, because this voter connects to
@@ -21,40 +20,33 @@ func TestDoctorOfARegion(t *testing.T) {
 		v.AwaitListening()
 		v.AwaitReady()
 	}
-	examine := func(args ...string) (string, int) {
-		out, _, code := r.Bizra(append([]string{"doctor"}, args...)...)
-		return out, code
-	}
-	expect := func(out string, lines ...string) {
+	// A node that has just started may not know the others' versions yet. On a busy machine, a probe may time out.
+	expect := func(args []string, lines ...string) (code int) {
 		t.Helper()
-		for _, line := range lines {
-			if !regexp.MustCompile(line).MatchString(out) {
-				t.Errorf("no %q in\n%s", line, out)
+		Await(t, fmt.Sprint("wait for the report of bizra doctor ", args), func(context.Context) error {
+			var out string
+			out, _, code = r.Bizra(append([]string{"doctor"}, args...)...)
+			for _, line := range lines {
+				if !regexp.MustCompile(line).MatchString(out) {
+					return fmt.Errorf("no %q in\n%s", line, out)
+				}
 			}
-		}
+			return nil
+		})
+		return code
 	}
-	// A node that has just started may not know the others' versions yet.
-	var out string
-	var code int
-	check.Eventually(t, time.Minute, "the doctor knows all versions", func() bool {
-		out, code = examine("--node", first.Ready.HTTP)
-		return regexp.MustCompile(`ok +versions +all nodes run`).MatchString(out)
-	})
+	code := expect([]string{"--node", first.Ready.HTTP}, `ok +versions +all nodes run`, `ok +region +a is ready; voters: 3`, `ok +clocks +at most \d+ ms between a-1 and a-[23]`, `ok +connections +a-1 and a-2 reach each other, at /ip4/`,
+		`FAULT +connections +a-1 cannot connect to a-3: .*refused`, `Open the port between them, or`)
 	if code != 1 {
 		t.Errorf("exit code %d", code)
 	}
-	expect(out, `ok +region +a is ready; voters: 3`, `ok +clocks +at most \d+ ms between a-1 and a-[23]`, `ok +connections +a-1 and a-2 reach each other, at /ip4/`,
-		`FAULT +connections +a-1 cannot connect to a-3: .*refused`, `Open the port between them, or`)
-	out, _ = examine("--node", hidden.Ready.HTTP)
-	expect(out, `FAULT +connections +a-1 cannot connect to a-3: .*refused`)
+	expect([]string{"--node", hidden.Ready.HTTP}, `FAULT +connections +a-1 cannot connect to a-3: .*refused`)
 
-	out, _ = examine("--home", second.Home)
-	expect(out, `ok +home +of a-2, voter of region a`, `ok +disk +.* free, a synced write takes`)
+	expect([]string{"--home", second.Home}, `ok +home +of a-2, voter of region a`, `(ok|warning) +disk +.* free, a synced write takes`) // the speed is the machine's
 	hidden.Stop()
-	if out, code = examine("--home", hidden.Home); code != 0 {
-		t.Errorf("a node that was stopped: exit code %d\n%s", code, out)
+	if code := expect([]string{"--home", hidden.Home}, `ok +files`, `ok +ports +free`, `warning +node +it is not running`); code != 0 {
+		t.Errorf("a node that was stopped: exit code %d", code)
 	}
-	expect(out, `ok +files`, `ok +ports +free`, `warning +node +it is not running`)
 }
 
 // TestDoctorOfFolders: no agent CLI is installed. The doctor can only read settings, and must say so.
