@@ -312,9 +312,13 @@ func TestOnlyReads(t *testing.T) {
 // TestFullOutbox fills the outbox to its limit.
 func TestFullOutbox(t *testing.T) {
 	h := newHome(t)
-	i := Item{Version: itemVersion, Turn: turn{CLI: "other"}}
-	for i.Seq = 1; i.Seq <= OutboxItemsMax-1; i.Seq++ {
-		if err := h.save(&i); err != nil {
+	i := Item{Version: itemVersion, Seq: 1, Turn: turn{CLI: "other"}}
+	if err := h.save(&i); err != nil {
+		t.Fatal(err)
+	}
+	first := h.itemPath(&i)
+	for i.Seq++; i.Seq <= OutboxItemsMax-1; i.Seq++ { // only the names count, and so many synced writes would stall the disk
+		if err := os.Link(first, h.itemPath(&i)); err != nil {
 			t.Fatal(err)
 		}
 	}
