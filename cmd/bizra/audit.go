@@ -74,9 +74,9 @@ func runAudit(cmd *cobra.Command, _ []string) (err error) {
 		if !strings.Contains(urls[0], "://") {
 			return usagef("--from %q: it must be the directory of a backup, or a URL such as %s", urls[0], nodeDefault)
 		}
-		source, err := client.New(client.Config{URLs: urls, RetriesMax: auditRetriesMax, Stale: true, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)})
+		source, err := dialAudited(cmd, urls)
 		if err != nil {
-			return &usageError{err}
+			return err
 		}
 		defer source.Close()
 		cfg.Source = source
@@ -99,6 +99,21 @@ func runAudit(cmd *cobra.Command, _ []string) (err error) {
 	bar.done()
 	err = errors.Join(err, st.Sync(), st.Close())
 	return showAudit(cmd, &report, cfg.Document, err)
+}
+
+// dialAudited returns a client that waits while a node restarts. It fails soon if no node listens at all, which suggests a wrong address.
+func dialAudited(cmd *cobra.Command, urls []string) (*client.Client, error) {
+	cfg := client.Config{URLs: urls, RetriesMax: max(readRetriesMax, len(urls)), Stale: true, UserAgent: userAgent(), Token: os.Getenv(tokenVariable), OnPause: sayOnce(cmd)}
+	first, err := client.New(cfg)
+	if err != nil {
+		return nil, &usageError{err}
+	}
+	defer first.Close()
+	if _, err := first.Status(cmd.Context()); unreached(err) {
+		return nil, fmt.Errorf("no node answers at %s: check the address, or name another node with --from (%w)", strings.Join(urls, ", "), err)
+	}
+	cfg.RetriesMax = auditRetriesMax
+	return client.New(cfg)
 }
 
 // showAudit prints the result. If the audit could not finish, it only returns an error.
