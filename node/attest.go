@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -12,7 +11,6 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/attest/drive"
 	"github.com/bizra/bizra/consensus/certcache"
-	"github.com/bizra/bizra/consensus/certificate"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
@@ -21,28 +19,14 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// singleVoterCheckEvery is how often attestation checks which node leads if the region has one voter. The leader
-// rarely changes there, and fewer wake-ups save a laptop's battery.
-const singleVoterCheckEvery = time.Second
-
-// leaderCheckEvery returns how often attestation checks which node leads, or 0 for the default.
-func (n *Node) leaderCheckEvery() time.Duration {
-	if r, ok := n.access.Document().Region(n.home.Identity.Region); ok && len(r.Voters) == 1 {
-		return singleVoterCheckEvery
-	}
-	return 0
-}
-
 // startAttest starts the attestation of all regions. A federation of one region needs it too, because its seals wait
 // for certificates.
 func (n *Node) startAttest(r *region.Region) error {
 	own := n.home.Identity.Region
-	doc := n.access.Document()
-	name := func() string { return strings.TrimPrefix(n.Document().Origin(own), doc.Name+"/") }
 	d, err := drive.New(drive.Config{
-		Attest: attest.Config{Region: own, Document: doc, Views: attestViews{n}, Signer: &attest.Keys{Region: name, Open: n.signingKeys},
+		Attest: attest.Config{Region: own, Document: n.Document(), Views: attestViews{n}, Signer: drive.NewSigner(own, n.Document, n.state, n.regionKeys),
 			Open: n.cfg.Memo.OpenStatement},
-		SlowKeys: func() bool { return n.home.KeysInAgent(n.Document()) }, Host: n.host, Access: n.access, Leading: r.IsLeader, LeaderCheckEvery: n.leaderCheckEvery(),
+		SlowKeys: func() bool { return n.home.KeysInAgent(n.Document()) }, Host: n.host, Access: n.access, Leading: r.IsLeader,
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := r.Attest(ctx, command)
 			return err
@@ -58,20 +42,6 @@ func (n *Node) startAttest(r *region.Region) error {
 		}
 	}
 	return nil
-}
-
-// signingKeys returns the keys with which the region signs under a version of the federation document.
-// It returns an error if the region may not sign now.
-func (n *Node) signingKeys(version int64) (log, cosign pci.Signer, err error) {
-	if version != n.Document().Version { // after a restart, the state may be older than the document for a while
-		return nil, nil, attest.ErrUnsigned
-	}
-	// The log of a survivor can have seals and votes that the lost voters never committed. They may have signed different ones.
-	if needs, err := fsm.Query(n.state, (*fsm.View).NeedsKeys); err != nil || needs {
-		return nil, nil, errors.Join(attest.ErrUnsigned, err)
-	}
-	keys, err := n.regionKeys()
-	return keys.Log, keys.Cosign, err
 }
 
 func (n *Node) onAlarm(a attest.Alarm) {
@@ -95,20 +65,8 @@ func (n *Node) onCopySealed(origin string, _ *fsm.Seal) {
 
 // onCopyRefused is called when a region sends entries that fail verification or re-execution.
 func (n *Node) onCopyRefused(r *follow.Refused) {
-	if d := n.attest.Load(); d != nil && r.Most() {
-		d.Diverged(r.Origin, refusalReason(r.Code), r.Detail)
-	}
-}
-
-// refusalReason returns the reason for a signed refusal.
-func refusalReason(code string) string {
-	switch code {
-	case follow.RefusedTime:
-		return certificate.RefusedTime
-	case follow.RefusedSignature, follow.RefusedForm:
-		return certificate.RefusedEntry
-	default:
-		return certificate.RefusedDiverged
+	if d := n.attest.Load(); d != nil {
+		d.Diverged(r)
 	}
 }
 

@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
@@ -87,7 +87,7 @@ func apiError(err error) error {
 		return &api.Unavailable{Reason: "the proof may have been committed: send the same envelope again to find out, which is safe", Err: err}
 	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader), errors.Is(err, region.ErrNotFounded),
 		errors.Is(err, region.ErrClockOff), errors.Is(err, region.ErrClosed), errors.Is(err, region.ErrFailed),
-		errors.Is(err, fsm.ErrNoState), errors.Is(err, read.ErrNoLeader), errors.Is(err, errRemoved), errors.Is(err, read.ErrLedgerDiffers):
+		errors.Is(err, fsm.ErrNoState), errors.Is(err, read.ErrNoLeader), errors.Is(err, link.ErrRemoved), errors.Is(err, read.ErrLedgerDiffers):
 		return &api.Unavailable{Reason: err.Error(), Err: err}
 	case errors.Is(err, submit.ErrTooLarge):
 		return &pci.Reject{Code: pci.RejectSchema, Detail: err.Error()}
@@ -166,8 +166,8 @@ func (n *Node) NotReady() string {
 	switch {
 	case r.Phase() == region.PhaseFounding:
 		return "the region is not founded yet: not all of its founding voters have started" + n.missingVoters()
-	case n.wasRemoved(r):
-		return errRemoved.Error()
+	case n.roster.Removed(r):
+		return link.ErrRemoved.Error()
 	case r.LeaderID() == "":
 		return "the region has no leader as far as this node knows" + cmp.Or(n.missingVoters(), n.replacedHint())
 	case r.Status().CommitIndex == 0:
@@ -182,14 +182,6 @@ func (n *Node) NotReady() string {
 	return ""
 }
 
-var errRemoved = errors.New("this node was removed from its region's voters: stop it, and destroy its disk, which has the region's keys")
-
-// wasRemoved reports whether the node was removed. A voter that was just added has a sender, even if its ledger does
-// not name it yet.
-func (n *Node) wasRemoved(r *region.Region) bool {
-	return r.LeaderID() == "" && len(r.Senders()) == 0 && n.voteTaken()
-}
-
 // checkInvitation returns an error if the member's invitation is not valid under the current document.
 func (n *Node) checkInvitation() error {
 	if n.home.Invitation == nil {
@@ -200,11 +192,6 @@ func (n *Node) checkInvitation() error {
 		return err
 	}
 	return inv.Verify(n.Document(), n.cfg.Env.Wall())
-}
-
-func (n *Node) voteTaken() bool {
-	voters := n.desiredVoterIDs()
-	return len(voters) > 0 && !slices.Contains(voters, n.host.ID())
 }
 
 const noLedgerYet = "the ledger has no entries yet"

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/api"
+	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
@@ -17,7 +18,7 @@ import (
 // TestAPIErrors checks how the API reports every error of the parts. A request that can be repeated must not look like a fault of the node.
 func TestAPIErrors(t *testing.T) {
 	for _, err := range []error{region.ErrNotCommitted, region.ErrUnknownOutcome, region.ErrNotLeader, region.ErrNotFounded, region.ErrClockOff,
-		region.ErrClosed, region.ErrFailed, fsm.ErrNoState, read.ErrNoLeader, errRemoved} {
+		region.ErrClosed, region.ErrFailed, fsm.ErrNoState, read.ErrNoLeader, link.ErrRemoved} {
 		var un *api.Unavailable
 		if got := apiError(fmt.Errorf("deep: %w", err)); !errors.As(got, &un) || un.Reason == "" {
 			t.Errorf("%v became %v", err, got)

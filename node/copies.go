@@ -2,18 +2,13 @@ package node
 
 import (
 	"encoding/hex"
-	"errors"
 	"fmt"
-	"io/fs"
-	"slices"
-	"syscall"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/follow"
-	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
@@ -29,14 +24,7 @@ const (
 	copyCacheBytesLeast = 2 << 20
 )
 
-// followAllRegionsMax is the largest number of other regions that every voter follows. A new leader then has current
-// copies. With more regions, following them would be most of the voters' work, so only the leader does; the copies of
-// the other voters are standbys.
-const followAllRegionsMax = 16
-
-func (n *Node) isStandby() bool { return !n.leads() && n.usesStandbys() }
-
-func (n *Node) usesStandbys() bool { return len(n.Document().Regions)-1 > followAllRegionsMax }
+func (n *Node) isStandby() bool { return !n.leads() && follow.UsesStandbys(len(n.Document().Regions)) }
 
 // copyOf returns the copy of another region's ledger, or nil.
 func (n *Node) copyOf(region string) *follow.Copy {
@@ -64,7 +52,7 @@ func (n *Node) startCopies() {
 	}
 	copies := follow.NewCopies(follow.CopiesConfig{Host: n.host, Regions: regions, Open: n.openCopy, Discard: func(region string) error { return n.cfg.Env.RemoveStore(n.copyFolder(region)) },
 		Keep: n.keepCopy, Pause: n.pauseCopy, Peers: n.peers.Foreign, Connected: n.connected, Own: n.state,
-		OnExecuted: n.onCopySealed, OnRefused: n.onCopyRefused, OnOpened: func(region string) { n.onCopySealed(region, nil) }, Standby: n.isStandby(), LocalVoters: n.votersLeaderFirst, Certified: n.certificates.Size,
+		OnExecuted: n.onCopySealed, OnRefused: n.onCopyRefused, OnOpened: func(region string) { n.onCopySealed(region, nil) }, Standby: n.isStandby(), LocalVoters: n.roster.LeaderFirst, Certified: n.certificates.Size,
 		Wall: n.cfg.Env.Wall, OpenEntries: n.cfg.Memo.OpenEntries, Metrics: n.registry, Logger: n.log})
 	n.copies.Store(copies)
 	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
@@ -75,26 +63,6 @@ func (n *Node) copySource(region string) (follow.Source, bool) {
 		return c.Source(region)
 	}
 	return follow.Source{}, false
-}
-
-// votersLeaderFirst returns the other voters of this region, the leader first.
-func (n *Node) votersLeaderFirst() []peer.ID {
-	r := n.region.Load()
-	if r == nil {
-		return nil
-	}
-	leader, self := r.LeaderID(), n.host.ID()
-	var ids []peer.ID
-	for _, id := range link.RaftVoters(r.Configuration()) {
-		switch {
-		case id == self:
-		case id.String() == string(leader):
-			ids = slices.Insert(ids, 0, id)
-		default:
-			ids = append(ids, id)
-		}
-	}
-	return ids
 }
 
 func (n *Node) copyFolder(region string) string {
@@ -126,10 +94,6 @@ func (n *Node) restartCopies(was *federation.Document) {
 	n.startCopies()
 }
 
-func sameLedgers(a, b *federation.Document) bool {
-	return len(a.Regions) == len(b.Regions) && !slices.ContainsFunc(a.Regions, func(r federation.Region) bool { return !a.SameLedger(b, r.Name) })
-}
-
 func (n *Node) openCopy(region string) (follow.CopyReplica, error) {
 	dir, cfg := n.copyFolder(region), fsm.Config{Region: region, Own: n.Document(), Rules: n.cfg.Rules}
 	if open := n.cfg.Memo.OpenCopy; open != nil {
@@ -138,19 +102,9 @@ func (n *Node) openCopy(region string) (follow.CopyReplica, error) {
 	cache := max(copiesCacheBytes/(len(n.Document().Regions)-1), copyCacheBytesLeast)
 	st, err := n.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), CacheBytes: int64(cache), Logger: n.log})
 	if err != nil {
-		return nil, copyOpenError(err)
+		return nil, follow.StoreError(err)
 	}
 	return follow.OpenCopy(st, cfg)
-}
-
-// copyOpenError adds [follow.ErrCopyUnusable] unless the error is temporary, such as a full disk.
-func copyOpenError(err error) error {
-	var errno syscall.Errno
-	passing := errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)
-	if passing || errors.Is(err, pebblestore.ErrLocked) {
-		return err
-	}
-	return fmt.Errorf("%w: %w", follow.ErrCopyUnusable, err)
 }
 
 // keepCopy implements follow.CopiesConfig.Keep.

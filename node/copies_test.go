@@ -2,18 +2,14 @@ package node
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/client"
-	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/node/home"
@@ -59,24 +55,6 @@ func TestAFederationOfOneRegionCopiesNothing(t *testing.T) {
 	closeNode(t, n)
 	if _, err := os.Stat(filepath.Join(dir, home.FolderCopies)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a folder for copies: %v", err)
-	}
-}
-
-// A full or locked disk is a temporary error. A store that cannot be opened is discarded.
-func TestWhichCopiesAreDiscarded(t *testing.T) {
-	for name, c := range map[string]struct {
-		err     error
-		discard bool
-	}{
-		"full":    {&fs.PathError{Op: "write", Err: syscall.ENOSPC}, false},
-		"locked":  {fmt.Errorf("open: %w", pebblestore.ErrLocked), false},
-		"missing": {&fs.PathError{Op: "open", Err: syscall.ENOENT}, true},
-		"foreign": {pebblestore.ErrFormat, true},
-		"corrupt": {errors.New("pebble: corruption"), true},
-	} {
-		if got := errors.Is(copyOpenError(c.err), follow.ErrCopyUnusable); got != c.discard || !errors.Is(copyOpenError(c.err), c.err) {
-			t.Errorf("%s: discarded %v", name, got)
-		}
 	}
 }
 

@@ -187,7 +187,7 @@ func regionStatusOf(s *client.Status, name string) *client.RegionStatus {
 }
 
 func (b backend) Peers(context.Context) (*client.Peers, error) {
-	names := b.n.names()
+	names := nodeNames(b.n.roster.ByID())
 	byID := map[string]*client.Peer{}
 	of := func(id string) *client.Peer {
 		if byID[id] == nil {

@@ -4,11 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io/fs"
-	"net"
-	"os"
-	"strings"
 	"sync"
 	"time"
 
@@ -22,11 +17,6 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/filelimit"
 	"github.com/bizra/bizra/p2p"
-)
-
-const (
-	unixPrefix = "unix://"
-	socketMode = 0o600
 )
 
 // requestsGrace is how long active HTTP requests may continue while the node closes.
@@ -53,7 +43,7 @@ func (n *Node) startHTTP() (err error) {
 	if n.api, err = api.New(backend{n}, cfg); err != nil {
 		return err
 	}
-	if n.listen, err = listenHTTP(n.cfg.HTTP); err != nil {
+	if n.listen, err = api.Listen(n.cfg.HTTP); err != nil {
 		return err
 	}
 	streams := p2p.NewListener(n.host.ID())
@@ -102,43 +92,13 @@ func (n *Node) HTTPAddress() string {
 		return ""
 	}
 	if a := n.listen.Addr(); a.Network() == "unix" {
-		return unixPrefix + a.String()
+		return "unix://" + a.String()
 	}
 	scheme := "http://"
 	if n.cfg.TLS != nil {
 		scheme = "https://"
 	}
 	return scheme + n.listen.Addr().String()
-}
-
-func listenHTTP(address string) (net.Listener, error) {
-	if path, ok := strings.CutPrefix(address, unixPrefix); ok {
-		return ListenSocket(path)
-	}
-	l, err := net.Listen("tcp", address)
-	if err != nil {
-		return nil, fmt.Errorf("listen for HTTP on %q: %w; choose another address with --http", address, err)
-	}
-	return l, nil
-}
-
-// ListenSocket listens on a Unix socket that only this user can open. It replaces the socket of an earlier process,
-// so the caller must hold a lock that prevents other processes from listening there.
-func ListenSocket(path string) (net.Listener, error) {
-	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != fs.ModeSocket {
-		return nil, fmt.Errorf("listen on %s: this file is not a socket: move it away", path)
-	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("listen on %s: %w", path, err)
-	}
-	l, err := net.Listen("unix", path)
-	if err != nil {
-		return nil, fmt.Errorf("listen on %s: %w (the path of a socket may have about 100 bytes)", path, err)
-	}
-	if err := os.Chmod(path, socketMode); err != nil {
-		return nil, errors.Join(fmt.Errorf("listen on %s: %w", path, err), l.Close())
-	}
-	return l, nil
 }
 
 // startActivity starts the index of calls, and the exporter if there is a receiver of logs. It returns nil if the node has no index.

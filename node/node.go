@@ -14,7 +14,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
@@ -59,13 +58,13 @@ type Node struct {
 	api          *api.Server
 	vitals       probe[vital]
 	reachability probe[client.VoterReach]
-	reachLimit   *rate.Limiter   // limits the test connections that other nodes ask this one to make
 	traces       *trace.Recorder // nil if there is no receiver of traces
 	tracker      *trace.Tracker  // nil if traces is nil
 	listen       net.Listener
 
 	witnesses *witness.Client // set before the HTTP API starts
 
+	roster    *link.Roster
 	asker     *link.Asker
 	voteCheck *link.VoteCheck
 	seals     atomic.Pointer[link.Seals] // nil on a member
@@ -80,10 +79,9 @@ type Node struct {
 	chooser      *choose.Driver
 	alarms       alarms
 
-	region        atomic.Pointer[region.Region] // nil on a member
-	member        member.Member                 // has no state on a voter
-	lastRaftPeers atomic.Pointer[p2p.RaftPeers] // as of the last refreshPeers
-	copies        atomic.Pointer[follow.Copies] // nil on a member, and if there are no other regions
+	region atomic.Pointer[region.Region] // nil on a member
+	member member.Member                 // has no state on a voter
+	copies atomic.Pointer[follow.Copies] // nil on a member, and if there are no other regions
 
 	starting   sync.Mutex // held while Raft starts, so that closeReplica can wait for it
 	mu         sync.Mutex
@@ -119,7 +117,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		return nil, home.WithAdvice(cfg.Home, err)
 	}
 	n = &Node{cfg: cfg, home: h, log: cfg.Log.With("node", h.Identity.Name), started: time.Now(), registry: cfg.Env.Registry(),
-		feed: follow.NewFeed(0), certificates: certcache.New(), reachLimit: rate.NewLimiter(reachPerSecond, reachBurst), failed: make(chan struct{})}
+		feed: follow.NewFeed(0), certificates: certcache.New(), failed: make(chan struct{})}
 	if err := home.CheckAgent(h.Keys); err != nil {
 		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late", "error", err)
 	}
@@ -128,6 +126,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		n.traces = new(trace.Recorder)
 	}
 	n.state = &state{node: n}
+	n.roster = &link.Roster{Self: p2p.PeerID(h.NodeKey.Public()), Region: h.Identity.Region, State: n.state, Document: n.Document, Raft: n.region.Load}
 	n.chooser = &choose.Driver{Ledgers: choose.Ledgers{Region: h.Identity.Region, Document: n.Document, Read: n.readLedger}, CosignKey: n.cosignKey, Log: n.log}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	defer func() {
@@ -146,7 +145,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 }
 
 func (n *Node) startHost() (err error) {
-	n.access = p2p.NewAccess(p2p.AccessConfig{Region: n.home.Identity.Region, Raft: n.raftPeers, Client: n.isClient,
+	n.access = p2p.NewAccess(p2p.AccessConfig{Region: n.home.Identity.Region, Raft: n.roster.RaftPeers, Client: n.roster.IsClient,
 		Foreign: n.foreignVoters, Directory: n.cfg.Memo.Directory, Credential: n.cfg.Memo.Credential, Logger: n.log})
 	n.host, err = n.cfg.Env.NewHost(p2p.Config{Key: n.home.NodeKey, Listen: n.cfg.Listen, Announce: n.cfg.Announce, PortMap: n.cfg.PortMap,
 		Version: n.cfg.Version})

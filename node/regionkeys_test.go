@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/attest/drive"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
@@ -125,7 +126,8 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	}
 	defer n.Close()
 	awaitReady(t, n)
-	if _, _, err := n.signingKeys(1); err != nil {
+	signer := drive.NewSigner("a", n.Document, n.state, n.regionKeys)
+	if _, _, err := signer.Open(1); err != nil {
 		t.Fatalf("before: %v", err)
 	}
 	var kept federation.Kept
@@ -142,7 +144,7 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	if out, err := n.Submit(t.Context(), [][]byte{proof.Canonical()}); err != nil || out[0].Reject != nil || !out[0].Receipt.Accepted() {
 		t.Fatalf("recover: %+v %v", out, err)
 	}
-	if _, _, err := n.signingKeys(1); !errors.Is(err, attest.ErrUnsigned) {
+	if _, _, err := signer.Open(1); !errors.Is(err, attest.ErrUnsigned) {
 		t.Errorf("after: %v, want %v", err, attest.ErrUnsigned)
 	}
 	if err := n.chooser.Ledgers.CheckKept("a", kept); err != nil {

@@ -3,14 +3,13 @@ package node
 import (
 	"context"
 	"fmt"
-	"os"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/choose"
+	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -68,7 +67,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 		return o, nil
 	}
 	cfg.VerifyState, cfg.AskPeer, cfg.Wall = n.state.verify, n.asker.Peer, n.cfg.Env.Wall
-	cfg.OnFailure, cfg.OnApplied, cfg.KnownVoter, cfg.MayVote = n.fail, n.onApplied, n.knownVoter, n.voteCheck.MayVote
+	cfg.OnFailure, cfg.OnApplied, cfg.KnownVoter, cfg.MayVote = n.fail, n.onApplied, n.roster.KnownVoter, n.voteCheck.MayVote
 	cfg.PeerText = n.peerText
 	cfg.Hooks = region.Hooks{Leading: n.onLeading, Snapshot: n.metrics.snapshotTaken,
 		RPCRefused: func(raft.ServerID, error) { n.metrics.refusedRPC.Inc() },
@@ -80,7 +79,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 func (n *Node) onLeading(leading bool) {
 	n.metrics.leading.Set(instrument.Bool(leading))
 	if c := n.copies.Load(); c != nil {
-		c.SetStandby(!leading && n.usesStandbys())
+		c.SetStandby(!leading && follow.UsesStandbys(len(n.Document().Regions)))
 	}
 	if leading {
 		n.updateThrottle()
@@ -164,7 +163,7 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		n.fail(fmt.Errorf("use version %d of the federation document: %w", d.Version, err))
 		return
 	}
-	if !sameLedgers(own, d) {
+	if !own.SameLedgers(d) {
 		n.workers.Go(func() { n.restartCopies(own) })
 	}
 	n.log.Info("a new version of the federation document is in force", "version", d.Version, "digest", fmt.Sprintf("%x", d.Digest()),
@@ -208,32 +207,16 @@ func (n *Node) startDuties(r *region.Region) error {
 // serveKeys receives the region's keys when this member becomes a voter.
 func (n *Node) serveKeys() error {
 	srv, err := link.ServeKeys(n.host, n.access, link.KeysConfig{Region: n.home.Identity.Region, Read: n.readStale, Entries: n.feed.Size,
-		Home: n.raftHistory, Own: func() (link.RegionKeys, error) { return n.home.KeysIfPresent(n.Document()) },
+		Home: func() (link.RaftHistory, error) {
+			return n.roster.History(n.home.Identity.Role == home.RoleVoter, n.home.Path(home.FolderRaft))
+		},
+		Own:   func() (link.RegionKeys, error) { return n.home.KeysIfPresent(n.Document()) },
 		Store: func(keys link.RegionKeys) error { return n.home.SaveRegionKeys(n.Document(), keys) }, StartAsAdded: n.becomeVoter, Logger: n.log})
 	if err != nil {
 		return err
 	}
 	n.closers.Add(srv.Close)
 	return nil
-}
-
-// raftHistory returns whether this node has been added to Raft, and whether it has ever been a voter.
-func (n *Node) raftHistory() (link.RaftHistory, error) {
-	if n.home.Identity.Role == home.RoleVoter {
-		return link.RaftVoted, nil
-	}
-	r := n.region.Load()
-	if r == nil {
-		_, err := os.Stat(n.home.Path(home.FolderRaft))
-		if os.IsNotExist(err) {
-			return link.RaftNone, nil
-		}
-		return link.RaftUnknown, err
-	}
-	if slices.Contains(link.RaftVoters(r.Configuration()), n.host.ID()) {
-		return link.RaftVoted, nil
-	}
-	return link.RaftAdded, nil
 }
 
 // becomeVoter turns this member into a voter, after the leader has sent the region's keys. It discards the member's state
@@ -268,4 +251,29 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+// The node regularly updates the list of voters for the access rules of package p2p. Raft's own RPCs are checked
+// against its configuration.
+const (
+	peersInterval     = 500 * time.Millisecond
+	peersIdleInterval = 10 * time.Second
+)
+
+// refreshPeers refreshes the roster. A member may have become a voter.
+func (n *Node) refreshPeers() time.Duration {
+	n.logWaiting()
+	n.roster.Refresh()
+	if n.region.Load() == nil {
+		return peersIdleInterval
+	}
+	return peersInterval
+}
+
+// nearestVoter returns a voter of the region, preferably a connected one, or "" if it knows none.
+func (n *Node) nearestVoter() peer.ID {
+	if near := n.peers.Region(); len(near) > 0 && n.access.Role(near[0]) == p2p.Voter {
+		return near[0]
+	}
+	return ""
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,12 +23,11 @@ import (
 func (n *Node) startServices() (err error) {
 	name := n.home.Identity.Region
 	n.asker = &link.Asker{Host: n.host, Region: name, OnStatus: n.onStatus}
-	voterName := func(p peer.ID) string { return n.names()[p.String()].Name }
-	n.voteCheck = &link.VoteCheck{Others: n.otherVoters, Recoveries: n.recoveries, Ask: n.asker.Status, Name: voterName, Logger: n.log}
+	n.voteCheck = &link.VoteCheck{Others: n.roster.OtherListed, Recoveries: n.recoveries, Ask: n.asker.Status, Name: n.roster.Name, Logger: n.log}
 	n.versions = link.Versions{Self: n.host.ID(), Region: name, Known: n.newestVersion(), Release: n.cfg.Version, State: n.state,
-		Raft: n.versionRaft, Document: n.Document, Regions: n.regionVersions, Name: voterName, Logger: n.log}
+		Raft: n.versionRaft, Document: n.Document, Regions: n.regionVersions, Name: n.roster.Name, Logger: n.log}
 	status, err := link.ServeStatus(n.host, n.access, link.StatusConfig{Version: n.cfg.Version, StateVersion: n.versions.Known, Region: name, Raft: n.RaftStatus, Read: n.readStale, Wall: n.cfg.Env.Wall,
-		Recoveries: n.recoveries, Acknowledged: n.acknowledged, Reach: n.reach})
+		Recoveries: n.recoveries, Acknowledged: n.acknowledged, Addresses: func(p peer.ID) []string { return n.peers.Peer(p).Addresses }})
 	if err != nil {
 		return err
 	}
@@ -37,11 +35,11 @@ func (n *Node) startServices() (err error) {
 	n.closers.Add(read.Serve(n.host, n.access, n.readRaft).Close)
 	n.closers.Add(follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
 		Copy: n.copySource, Metrics: n.registry, Logger: n.log}).Close)
-	n.queue = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.voterPeers, Recorded: n.firstReceipt,
+	n.queue = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.roster.OtherVoters, Recorded: n.firstReceipt,
 		Committed: n.metrics.committed, Overloaded: n.metrics.rejected, Traces: n.traces})
 	n.closers.Add(n.queue.Close)
-	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.voterPeers,
-		NearestVoter: n.nearestVoter, CanCatchUp: n.canCatchUp, Expect: n.member.Expect, OnDiffers: n.member.Rebuild}
+	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.roster.OtherVoters,
+		NearestVoter: n.nearestVoter, CanCatchUp: n.roster.CanCatchUp, Expect: n.member.Expect, OnDiffers: n.member.Rebuild}
 	n.closers.Add(n.certificates.Serve(n.host, n.access, n.Document).Close)
 	if err := n.serveKeys(); err != nil {
 		return err
@@ -121,18 +119,6 @@ func (n *Node) newestVersion() int64 {
 	return rules[len(rules)-1].Version
 }
 
-// canCatchUp implements read.Reader.CanCatchUp.
-func (n *Node) canCatchUp() error {
-	switch r := n.region.Load(); {
-	case r == nil:
-	case r.Phase() == region.PhaseFounding:
-		return region.ErrNotFounded
-	case n.wasRemoved(r):
-		return errRemoved
-	}
-	return nil
-}
-
 func (n *Node) firstReceipt(digest [32]byte) (fsm.Receipt, error) {
 	return fsm.Query(n.state, func(v *fsm.View) (fsm.Receipt, error) { return v.Receipt(digest) })
 }
@@ -154,25 +140,6 @@ func (n *Node) acknowledged(p peer.ID) uint64 {
 	return 0
 }
 
-// age returns how long ago this node last had everything that its region committed.
-func (n *Node) age() time.Duration {
-	if r := n.region.Load(); r != nil {
-		switch {
-		case r.IsLeader():
-			return 0
-		case n.voteTaken(): // the followers of this node should choose another one
-			return math.MaxInt64
-		}
-		return time.Since(r.Status().LastContact)
-	}
-	if s, open := n.member.Status(); open {
-		return s.Age
-	}
-	// The node is starting. With a lower age, starting members could follow each other in a circle that contains no
-	// voter.
-	return math.MaxInt64
-}
-
 func (n *Node) readStale(_ context.Context, fn func(link.StateView) error) error {
 	return n.Read(func(v *fsm.View) error { return fn(v) })
 }
@@ -192,4 +159,12 @@ func (n *Node) onStatus(from peer.ID, s *link.NodeStatus) {
 	if err := n.voteCheck.CheckStatus(from, s); err != nil {
 		n.fail(err)
 	}
+}
+
+// age returns how long ago this node last had everything that its region committed.
+func (n *Node) age() time.Duration {
+	if r := n.region.Load(); r != nil {
+		return n.roster.Age(r)
+	}
+	return n.member.Age()
 }

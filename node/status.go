@@ -35,19 +35,6 @@ func (d nodeNames) of(id string) (key, name string) {
 	return key, d[id].Name
 }
 
-func (n *Node) names() nodeNames {
-	d := nodeNames{}
-	for _, r := range n.Document().Regions {
-		for _, v := range r.Voters {
-			d[p2p.PeerID(v.NodeKey).String()] = v
-		}
-	}
-	for _, v := range n.desiredVoters() {
-		d[p2p.PeerID(v.NodeKey).String()] = federation.Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses}
-	}
-	return d
-}
-
 // voter returns the status of a voter as far as the names know it.
 func (d nodeNames) voter(id, suffrage string) client.VoterStatus {
 	key, name := d.of(id)
@@ -63,12 +50,6 @@ func (n *Node) breakerCounts() (c client.BreakerCounts, err error) {
 	return client.BreakerCounts{Throttled: count[outcome.Throttled], Muted: count[outcome.Muted], Probation: count[outcome.Probation]}, err
 }
 
-// desiredVoters returns the voters that the ledger lists, or none if it cannot be read.
-func (n *Node) desiredVoters() []fsm.Voter {
-	voters, _ := fsm.Query(n.state, (*fsm.View).Voters)
-	return voters
-}
-
 // Status returns the node's status as it sees it.
 func (n *Node) Status() (*client.Status, error) {
 	doc := n.inForce()
@@ -79,10 +60,10 @@ func (n *Node) Status() (*client.Status, error) {
 		Reason: n.NotReady(), Started: n.started.UTC().Format(time.RFC3339), Voters: []client.VoterStatus{},
 		Document: client.DocumentStatus{Version: doc.Version, Digest: hex.EncodeToString(digest[:]), PolicyHash: doc.Constitution.PolicyHash(), EndedBy: n.chooser.EndedBy()}}
 	s.Ready = s.Reason == ""
-	names := n.names()
+	names := nodeNames(n.roster.ByID())
 	if r := n.region.Load(); r != nil {
 		st := r.Status()
-		s.Role, s.Removed = client.RoleVoter, n.wasRemoved(r)
+		s.Role, s.Removed = client.RoleVoter, n.roster.Removed(r)
 		leader, _ := names.of(string(st.Leader))
 		s.Raft = client.RaftStatus{State: strings.ToLower(st.Role), Term: st.Term, Leader: leader, LastIndex: st.LastIndex,
 			CommitIndex: st.CommitIndex, AppliedIndex: st.AppliedIndex, Receiving: st.Receiving}
@@ -92,7 +73,7 @@ func (n *Node) Status() (*client.Status, error) {
 		}
 	} else {
 		s.Raft.State = "none"
-		for _, id := range n.desiredVoterIDs() {
+		for _, id := range n.roster.Listed() {
 			s.Voters = append(s.Voters, names.voter(id.String(), client.RoleVoter))
 		}
 	}
@@ -130,7 +111,7 @@ func (n *Node) voterStatus(names nodeNames, st region.ReplicaStatus, removed boo
 	if voters == nil {
 		return list
 	}
-	for _, id := range n.desiredVoterIDs() {
+	for _, id := range n.roster.Listed() {
 		if !slices.ContainsFunc(list, func(v client.VoterStatus) bool { return v.PeerID == id.String() }) {
 			list = append(list, names.voter(id.String(), client.SuffrageAwaited))
 		}
@@ -174,10 +155,8 @@ func (n *Node) inForce() *federation.Document {
 }
 
 const (
-	probeTTL       = 2 * time.Second // before the other voters are probed again
-	vitalsWithin   = time.Second
-	reachPerSecond = 1 // connections that other nodes make this one try
-	reachBurst     = 8
+	probeTTL     = 2 * time.Second // before the other voters are probed again
+	vitalsWithin = time.Second
 )
 
 // probe has the last results of asking all other voters for something. They are only asked when somebody wants to know.
@@ -208,8 +187,8 @@ func (p *probe[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.ID) 
 
 // Reachability tests the connections between this node and the other voters, in both directions.
 func (b backend) Reachability(ctx context.Context) (*client.Reachability, error) {
-	n, names := b.n, b.n.names()
-	voters := n.reachability.run(ctx, n.otherVoters(), func(p peer.ID) client.VoterReach {
+	n, names := b.n, nodeNames(b.n.roster.ByID())
+	voters := n.reachability.run(ctx, n.roster.OtherListed(), func(p peer.ID) client.VoterReach {
 		v := client.VoterReach{PeerID: p.String(), Name: names[p.String()].Name}
 		var outbound sync.WaitGroup
 		outbound.Go(func() { v.To = reachOf(p2p.Reach(ctx, p, n.peers.Peer(p).Addresses)) })
@@ -230,14 +209,6 @@ func reachOf(address string, err error) client.Reach {
 	return client.Reach{Address: address}
 }
 
-// reach makes a new connection to a node that asked for it. It only uses addresses that this node already has.
-func (n *Node) reach(ctx context.Context, p peer.ID) (string, error) {
-	if !n.reachLimit.Allow() {
-		return "", errors.New("too many nodes request this at the same time")
-	}
-	return p2p.Reach(ctx, p, n.peers.Peer(p).Addresses)
-}
-
 // vital is what another voter says about itself.
 type vital struct {
 	peer             peer.ID
@@ -250,7 +221,7 @@ func (n *Node) addVitals(ctx context.Context, s *client.Status) {
 	if n.region.Load() == nil {
 		return
 	}
-	for _, is := range n.vitals.run(ctx, n.otherVoters(), func(p peer.ID) vital { return n.askVital(ctx, p) }) {
+	for _, is := range n.vitals.run(ctx, n.roster.OtherListed(), func(p peer.ID) vital { return n.askVital(ctx, p) }) {
 		if i := slices.IndexFunc(s.Voters, func(v client.VoterStatus) bool { return v.PeerID == is.peer.String() }); i >= 0 {
 			v := &s.Voters[i]
 			if v.Silent = is.NodeStatus == nil; !v.Silent {

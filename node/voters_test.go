@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
@@ -185,7 +186,7 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 	if !check.Within(15*time.Second, func() bool { return strings.Contains(gone.NotReady(), "removed") }) {
 		t.Errorf("it does not say why it hears nothing: %q", gone.NotReady())
 	}
-	if _, err := gone.reads.CatchUp(t.Context()); !errors.Is(err, errRemoved) {
+	if _, err := gone.reads.CatchUp(t.Context()); !errors.Is(err, link.ErrRemoved) {
 		t.Errorf("a read of it ends with %v", err)
 	}
 

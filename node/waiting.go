@@ -37,7 +37,7 @@ func (n *Node) logWaiting() {
 
 // unreached returns the voters of this region without a connection to this node, sorted.
 func (n *Node) unreached() (ids []peer.ID) {
-	ids = slices.DeleteFunc(n.voterPeers(), n.connected)
+	ids = slices.DeleteFunc(n.roster.OtherVoters(), n.connected)
 	slices.Sort(ids)
 	return ids
 }
@@ -60,7 +60,7 @@ func (n *Node) missingVoters() string {
 
 // replacedHint suggests why a voter that is connected to all others may have no leader.
 func (n *Node) replacedHint() string {
-	if len(n.voterPeers()) == 0 {
+	if len(n.roster.OtherVoters()) == 0 {
 		return ""
 	}
 	return ". If this lasts, this voter may have been replaced while it was down: `bizra status` on another voter lists the current voters"
@@ -68,7 +68,7 @@ func (n *Node) replacedHint() string {
 
 // peerText returns the name of a voter, and its address or why it cannot be reached.
 func (n *Node) peerText(server raft.ServerID) string {
-	_, name := n.names().of(string(server))
+	_, name := nodeNames(n.roster.ByID()).of(string(server))
 	if name == "" {
 		name = string(server)
 	}

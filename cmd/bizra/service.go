@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/activity"
+	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/hook"
 	"github.com/bizra/bizra/hook/relay"
 	"github.com/bizra/bizra/internal/durable"
@@ -69,7 +70,7 @@ func serve(ctx context.Context, records *hook.Home, log *slog.Logger) error {
 	if err := userservice.Ready(); err != nil {
 		log.Warn("cannot tell systemd that the service is ready", "error", err)
 	}
-	hooks, err := node.ListenSocket(filepath.Join(records.Dir, relay.FileSocket))
+	hooks, err := api.ListenSocket(filepath.Join(records.Dir, relay.FileSocket))
 	if err != nil {
 		return err
 	}

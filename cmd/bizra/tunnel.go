@@ -15,12 +15,11 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/spf13/cobra"
-
+	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/client"
-	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -50,7 +49,7 @@ func withTunnel(ctx context.Context, home userHome, t *team, log *slog.Logger, u
 		return err
 	}
 	defer h.Close()
-	l, err := node.ListenSocket(home.path(fileSocket))
+	l, err := api.ListenSocket(home.path(fileSocket))
 	if err != nil {
 		return err
 	}

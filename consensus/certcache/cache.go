@@ -1,20 +1,19 @@
 // Package certcache keeps the newest certificate of each region in memory, and shares it with the other nodes of a region.
 //
-// Certificates normally arrive by gossip. Gossip may lose them, for example while a node is down, so each node also
+// Certificates normally arrive by gossip, with the other messages of attestation: see [Cache.Handle] and [Publish].
+// Gossip may lose them, for example while a node is down, so each node also
 // asks another node of its region regularly: a [Fetcher] asks, and [Cache.Serve] answers. The cache verifies nothing;
 // callers add only certificates that they have verified. The cache is not written to disk. After a restart, the
 // region's own certificates come from the state, and the others are fetched again.
 package certcache
 
 import (
-	"bytes"
 	"sync"
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/gossip"
 )
 
 // Cache has the newest certificate of each region, and the regions with evidence against them. Its methods are safe for
@@ -70,28 +69,6 @@ func (c *Cache) AddEvidence(origin string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.evidence[origin] = true
-}
-
-// olderCertificates names gossip's relay limit for certificates that are not newer than a known one. They need a limit of
-// their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
-const olderCertificates = "older certificates"
-
-// Validate tells gossip what to do with a verified statement. A second certificate for the newest known checkpoint is ignored.
-func (c *Cache) Validate(st *attest.Statement) gossip.Validation {
-	v := gossip.Validation{Result: gossip.Accept, Origin: st.Region}
-	switch st.Kind {
-	case attest.KindEvidence:
-		v.Of = st.Origin
-	case attest.KindCertificate:
-		switch known := c.Newest(st.Origin); {
-		case known.Size < st.Checkpoint.Size:
-		case bytes.HasPrefix(known.Note, append(st.Checkpoint.Body(), '\n')):
-			v.Result = gossip.Ignore
-		default:
-			v.Of = olderCertificates
-		}
-	}
-	return v
 }
 
 // Status returns what the cache knows about the other regions. own is the node's region, which is listed only if there is evidence against it.

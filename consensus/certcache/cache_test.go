@@ -23,22 +23,22 @@ func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 		return &attest.Statement{Kind: attest.KindCertificate, Region: "a", Origin: "a", Checkpoint: s.Checkpoint(), Note: r.Certify(s)}
 	}
 	a := New()
-	if v := a.Validate(of(second)); v != (gossip.Validation{Result: gossip.Accept, Origin: "a"}) {
+	if v := a.validate(of(second)); v != (gossip.Validation{Result: gossip.Accept, Origin: "a"}) {
 		t.Errorf("the first certificate: %+v", v)
 	}
 	a.Add(attest.NewCertificate{Origin: "a", Size: second.Size, Note: r.Certify(second)})
-	if v := a.Validate(of(second)); v.Result != gossip.Ignore {
+	if v := a.validate(of(second)); v.Result != gossip.Ignore {
 		t.Errorf("another certificate of the same: %+v", v)
 	}
 	other := *second
 	other.State[0]++
 	contradicting := &attest.Statement{Kind: attest.KindCertificate, Region: "a", Origin: "a", Checkpoint: other.Checkpoint()}
 	for name, st := range map[string]*attest.Statement{"older": of(first), "contradicting": contradicting} {
-		if v := a.Validate(st); v.Result != gossip.Accept || v.Of != olderCertificates {
+		if v := a.validate(st); v.Result != gossip.Accept || v.Of != olderCertificates {
 			t.Errorf("%s: %+v", name, v)
 		}
 	}
-	if v := a.Validate(&attest.Statement{Kind: attest.KindEvidence, Origin: "b"}); v.Result != gossip.Accept || v.Origin != "" || v.Of != "b" {
+	if v := a.validate(&attest.Statement{Kind: attest.KindEvidence, Origin: "b"}); v.Result != gossip.Accept || v.Origin != "" || v.Of != "b" {
 		t.Errorf("evidence: %+v", v)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"slices"
 	"sync"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -50,6 +52,16 @@ func unusable(err error) error {
 		if errors.Is(err, passing) {
 			return err
 		}
+	}
+	return fmt.Errorf("%w: %w", ErrCopyUnusable, err)
+}
+
+// StoreError adds [ErrCopyUnusable] to an error from opening the store of a copy, unless the error is temporary, such as a full disk.
+func StoreError(err error) error {
+	var errno syscall.Errno
+	passing := errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)
+	if passing || errors.Is(err, pebblestore.ErrLocked) {
+		return err
 	}
 	return fmt.Errorf("%w: %w", ErrCopyUnusable, err)
 }

@@ -1,5 +1,6 @@
 // Package link manages the voters of a region: it exchanges status, compares seals and changes Raft's configuration.
 //
+//   - [Roster] says who the region's voters and clients are.
 //   - [ServeStatus] and [Asker] exchange clock, founding phase, progress and seals.
 //   - [Seals] compares this replica's seals with the other voters'. It stops a replica that differs from the majority, and reports up to
 //     which seal a majority agrees.

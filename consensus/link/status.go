@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -29,6 +30,8 @@ const (
 	statusTimeout          = 5 * time.Second
 	statusPerPeerPerSec    = 50
 	statusPerPeerBurst     = 200
+	reachPerSecond         = 1 // test connections that other nodes make this one try
+	reachBurst             = 8
 )
 
 // SealSum is the digest of a seal that a replica computed.
@@ -84,9 +87,9 @@ type StatusConfig struct {
 	Recoveries func() int64
 	// Acknowledged returns the last committed Raft entry that a voter acknowledged to this node.
 	Acknowledged func(peer.ID) uint64
-	// Reach opens a new connection to a node, and returns the address that worked.
-	Reach func(context.Context, peer.ID) (address string, err error)
-	Wall  func() time.Time // wall clock
+	// Addresses returns the known addresses of a node. A test connection that the node asks for uses no others.
+	Addresses func(peer.ID) []string
+	Wall      func() time.Time // wall clock
 	// Read reads this node's state, possibly stale. It may fail while there is none.
 	Read Reader
 }
@@ -96,6 +99,7 @@ func ServeStatus(h host.Host, a *p2p.Access, cfg StatusConfig) (*p2p.Server, err
 	if len(cfg.Version) > statusTextBytesMax {
 		return nil, fmt.Errorf("status: Version has %d bytes, at most %d", len(cfg.Version), statusTextBytesMax)
 	}
+	reachLimit := rate.NewLimiter(reachPerSecond, reachBurst)
 	return p2p.Serve(h, a, p2p.ProtocolStatus, p2p.Limits{RequestBytesMax: statusRequestBytesMax, ResponseBytesMax: statusResponseBytesMax,
 		Timeout: statusTimeout, PerPeerPerSecond: statusPerPeerPerSec, PerPeerBurst: statusPerPeerBurst},
 		func(ctx context.Context, from peer.ID, request *statusRequest) (*NodeStatus, error) {
@@ -105,7 +109,9 @@ func ServeStatus(h host.Host, a *p2p.Access, cfg StatusConfig) (*p2p.Server, err
 			}
 			if err == nil && request.Reach {
 				s.Reached = &Reached{}
-				if s.Reached.Address, err = cfg.Reach(ctx, from); err != nil {
+				if !reachLimit.Allow() {
+					s.Reached.Fault = "too many nodes request this at the same time"
+				} else if s.Reached.Address, err = p2p.Reach(ctx, from, cfg.Addresses(from)); err != nil {
 					s.Reached.Fault, err = err.Error(), nil
 				}
 			}

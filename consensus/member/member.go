@@ -13,6 +13,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -98,6 +99,15 @@ func (m *Member) Status() (_ follow.FollowerStatus, open bool) {
 		return r.follower.Status(), true
 	}
 	return follow.FollowerStatus{}, false
+}
+
+// Age is [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, starting members could
+// follow each other in a circle that contains no voter.
+func (m *Member) Age() time.Duration {
+	if s, open := m.Status(); open {
+		return s.Age
+	}
+	return math.MaxInt64
 }
 
 // Expect tells the follower that the region has at least size entries.

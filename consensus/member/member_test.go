@@ -3,6 +3,7 @@ package member
 import (
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
@@ -72,5 +73,13 @@ func TestOnlyTheLastCopyIsKept(t *testing.T) {
 				t.Errorf("%s, last copy %v: following ended with %v, and the call with %v; want ErrForked unless it is the last copy", name, lastCopy, cause, err)
 			}
 		}
+	}
+}
+
+// TestAStartingNodeKnowsNothing: a starting node must not claim to be up to date. Otherwise, members that start together could
+// follow each other in a circle.
+func TestAStartingNodeKnowsNothing(t *testing.T) {
+	if age := new(Member).Age(); age < 24*time.Hour {
+		t.Errorf("it says that it knew all %v ago", age)
 	}
 }

@@ -143,6 +143,11 @@ func (d *Document) SameLedger(other *Document, region string) bool {
 	return ok1 && ok2 && x.Generation == y.Generation
 }
 
+// SameLedgers reports whether both documents list the same regions with the same ledgers.
+func (d *Document) SameLedgers(other *Document) bool {
+	return len(d.Regions) == len(other.Regions) && !slices.ContainsFunc(d.Regions, func(r Region) bool { return !d.SameLedger(other, r.Name) })
+}
+
 // RegionNames returns the names of the regions.
 func (d *Document) RegionNames() (names []string) {
 	for i := range d.Regions {

@@ -1,7 +1,6 @@
 package drive
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -31,6 +30,15 @@ const (
 	exchangeTimeout = 5 * time.Second // for one exchange
 )
 
+// leaderCheckEvery returns how often the driver checks whether this node leads. With one voter the leader rarely changes, and fewer
+// wake-ups save a laptop's battery.
+func leaderCheckEvery(cfg *attest.Config) time.Duration {
+	if r, ok := cfg.Document.Region(cfg.Region); ok && len(r.Voters) == 1 {
+		return time.Second
+	}
+	return 100 * time.Millisecond
+}
+
 // Config configures a [Driver].
 type Config struct {
 	Attest attest.Config
@@ -38,9 +46,8 @@ type Config struct {
 	SlowKeys func() bool
 	Host     host.Host
 	Access   *p2p.Access
-	// Leading reports whether this node leads its region's Raft. It is called every LeaderCheckEvery; 100 ms.
-	Leading          func() bool
-	LeaderCheckEvery time.Duration
+	// Leading reports whether this node leads its region's Raft. It is called every [leaderCheckEvery].
+	Leading func() bool
 	// Propose proposes a command to this region's Raft and returns when it is applied or lost. It is called concurrently, and must return when
 	// the context ends.
 	Propose func(ctx context.Context, command []byte) error
@@ -88,7 +95,6 @@ type Driver struct {
 
 // New starts a driver. Close ends it.
 func New(cfg Config) (*Driver, error) {
-	cfg.LeaderCheckEvery = cmp.Or(cfg.LeaderCheckEvery, 100*time.Millisecond)
 	d := &Driver{cfg: cfg, inbox: &inbox{wake: make(chan struct{}, 1), questions: make(chan *question), waiting: waiting{agreed: -1}},
 		inUse: make(chan struct{}, 1), publish: make(chan attest.Publish, publishMax), agreed: -1, sealed: map[int64]time.Time{}, signed: make(chan struct{}, 1),
 		exchanges: map[string]bool{}, turns: map[string]int{}, proposals: make(chan struct{}, proposalsMax)}
@@ -136,7 +142,7 @@ func (d *Driver) Status() attest.MachineStatus {
 }
 
 func (d *Driver) run() {
-	tick, look := time.NewTicker(tickInterval), time.NewTicker(d.cfg.LeaderCheckEvery)
+	tick, look := time.NewTicker(tickInterval), time.NewTicker(leaderCheckEvery(&d.cfg.Attest))
 	defer tick.Stop()
 	defer look.Stop()
 	for {

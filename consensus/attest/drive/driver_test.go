@@ -15,13 +15,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/testnet"
 	"github.com/bizra/bizra/p2p"
 )
 
 // virtual runs a test in virtual time; goroutines that Close leaves behind make it fail.
-func virtual(t *testing.T, regions int, gossip bool, test func(t *testing.T, f *federation)) {
+func virtual(t *testing.T, regions int, gossip bool, test func(t *testing.T, f *testFederation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFederation(t, regions, gossip)
@@ -32,7 +33,7 @@ func virtual(t *testing.T, regions int, gossip bool, test func(t *testing.T, f *
 }
 
 // exchanged is how many exchanges the drivers asked for, by outcome.
-func (f *federation) exchanged(outcome string) (n float64) {
+func (f *testFederation) exchanged(outcome string) (n float64) {
 	for _, v := range f.all() {
 		if v.d != nil {
 			n += metric(f.t, v.registry, "bizra_attest_exchanges_total", outcome)
@@ -68,7 +69,7 @@ func metric(t *testing.T, r *prometheus.Registry, name, label string) float64 {
 
 // TestGossipAlone: while gossip works, no stream is opened.
 func TestGossipAlone(t *testing.T) {
-	virtual(t, 4, true, func(t *testing.T, f *federation) {
+	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		for n := int64(1); n <= 3; n++ {
 			f.zones["a"].seal()
 			took := f.within(time.Second, "a certificate", func() bool { return f.zones["a"].certified(n) })
@@ -97,7 +98,7 @@ func TestGossipAlone(t *testing.T) {
 
 // TestStreamsAlone: with every message of gossip lost, streams bring all that is needed.
 func TestStreamsAlone(t *testing.T) {
-	virtual(t, 4, false, func(t *testing.T, f *federation) {
+	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		for _, name := range []string{"a", "c"} {
 			f.zones[name].seal()
 		}
@@ -111,7 +112,7 @@ func TestStreamsAlone(t *testing.T) {
 
 // TestLeaderIsReached: exchanges take turns among voters, one of which is down and one of which leads.
 func TestLeaderIsReached(t *testing.T) {
-	virtual(t, 4, false, func(t *testing.T, f *federation) {
+	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		for _, name := range []string{"b", "c", "d"} {
 			z := f.zones[name]
 			z.lead(z.voters[2])
@@ -129,7 +130,7 @@ func TestLeaderIsReached(t *testing.T) {
 // TestExchangesTakeTurns: where the voter that comes first is down and no leader calls of itself, another
 // of the region is asked.
 func TestExchangesTakeTurns(t *testing.T) {
-	virtual(t, 4, false, func(t *testing.T, f *federation) {
+	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		for _, name := range []string{"b", "c", "d"} {
 			z := f.zones[name]
 			z.lead(nil)
@@ -146,7 +147,7 @@ func TestExchangesTakeTurns(t *testing.T) {
 // TestLeaderChangesAndRestarts: every voter is restarted and every leadership changes while the
 // statements are under way.
 func TestLeaderChangesAndRestarts(t *testing.T) {
-	virtual(t, 4, false, func(t *testing.T, f *federation) {
+	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		for n := range int64(3) {
 			f.zones["a"].seal()
 			for round := range 3 {
@@ -166,7 +167,7 @@ func TestLeaderChangesAndRestarts(t *testing.T) {
 
 // TestRegionCutOff goes on and is attested after it is back.
 func TestRegionCutOff(t *testing.T) {
-	virtual(t, 4, false, func(t *testing.T, f *federation) {
+	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		f.net.CutOff("a", true, true)
 		f.zones["a"].seal()
 		testnet.Pass(time.Minute)
@@ -189,7 +190,7 @@ func TestRegionCutOff(t *testing.T) {
 // TestSlowOwnerLosesNothingThatCounts: while the owner is held up, what is told stays bounded, and
 // afterwards the machine knows all that was applied.
 func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
-	virtual(t, 4, true, func(t *testing.T, f *federation) {
+	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		v := f.zones["b"].voters[0]
 		v.stop()
 		hold := make(chan struct{})
@@ -209,7 +210,7 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 		}
 		for range 100 {
 			d.Executed("a")
-			d.Diverged("c", "time", "x")
+			d.Diverged(&follow.Refused{Origin: "c", Code: follow.RefusedTime, Detail: "x", Agreeing: 2, Peers: 3})
 			d.Agreed(-1)
 		}
 		d.inbox.mu.Lock()
@@ -234,7 +235,7 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 
 // TestFailureStops: storage that fails ends attestation, once, and Close still returns.
 func TestFailureStops(t *testing.T) {
-	virtual(t, 4, true, func(t *testing.T, f *federation) {
+	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		v := f.zones["a"].voters[0]
 		v.stop()
 		cfg := v.config()
@@ -277,7 +278,7 @@ func (b *broken) Own(fn func(*fsm.View) error) error {
 
 // TestStrangersAreNotAnswered, nor the own region, nor an exchange of another version.
 func TestStrangersAreNotAnswered(t *testing.T) {
-	virtual(t, 4, true, func(t *testing.T, f *federation) {
+	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		a, b := f.zones["a"].voters, f.zones["b"].voters
 		call := func(from, to *voter, x *attest.Exchange) error {
 			var response attest.Exchange
@@ -314,7 +315,7 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 
 // TestPlacesAreBounded: what finds no place is dropped and counted.
 func TestPlacesAreBounded(t *testing.T) {
-	virtual(t, 4, true, func(t *testing.T, f *federation) {
+	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		v := f.zones["a"].voters[0]
 		v.stop()
 		cfg := v.config()
@@ -369,7 +370,7 @@ func (l lent) Own(fn func(*fsm.View) error) error {
 }
 
 func TestStatusDoesNotWaitForTheState(t *testing.T) {
-	virtual(t, 4, true, func(t *testing.T, f *federation) {
+	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		v := f.zones["a"].voters[0]
 		v.stop()
 		cfg, held := v.config(), make(chan struct{}, 1)

@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/certificate"
+	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
 )
@@ -101,13 +103,29 @@ func (d *Driver) Executed(origin string) {
 	})
 }
 
-// Diverged must be called when the copy of a region's ledger refuses what the region serves. code is a refusal code of package
-// certificate.
-func (d *Driver) Diverged(origin, code, detail string) {
+// Diverged must be called when the copy of a region's ledger refuses what the region serves. It ignores what only a minority of
+// that region's nodes serves.
+func (d *Driver) Diverged(r *follow.Refused) {
+	if !r.Most() {
+		return
+	}
+	ev := attest.Diverged{Origin: r.Origin, Code: refusalReason(r.Code), Detail: r.Detail}
 	d.inbox.put(func(w *waiting) {
-		w.forgetDiverged(origin)
-		w.copies = append(w.copies, attest.Diverged{Origin: origin, Code: code, Detail: detail})
+		w.forgetDiverged(ev.Origin)
+		w.copies = append(w.copies, ev)
 	})
+}
+
+// refusalReason returns the reason for a signed refusal.
+func refusalReason(code string) string {
+	switch code {
+	case follow.RefusedTime:
+		return certificate.RefusedTime
+	case follow.RefusedSignature, follow.RefusedForm:
+		return certificate.RefusedEntry
+	default:
+		return certificate.RefusedDiverged
+	}
 }
 
 func (w *waiting) forgetDiverged(origin string) {

@@ -19,9 +19,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// federation is voters with real state machines on a network in memory. Its Rafts commit at
+// testFederation is voters with real state machines on a network in memory. Its Rafts commit at
 // once, and copies follow at once.
-type federation struct {
+type testFederation struct {
 	t     *testing.T
 	net   *testnet.Net
 	zones map[string]*zone
@@ -31,7 +31,7 @@ type federation struct {
 
 // zone is a region.
 type zone struct {
-	f    *federation
+	f    *testFederation
 	name string
 
 	mu       sync.Mutex // guards what follows, and applying
@@ -59,9 +59,9 @@ type voter struct {
 	failed  error
 }
 
-func newFederation(t *testing.T, regions int, gossip bool) *federation {
+func newFederation(t *testing.T, regions int, gossip bool) *testFederation {
 	t.Helper()
-	f := &federation{t: t, net: testnet.New(regions, 3, 0), zones: map[string]*zone{}, gossip: gossip}
+	f := &testFederation{t: t, net: testnet.New(regions, 3, 0), zones: map[string]*zone{}, gossip: gossip}
 	for _, r := range f.net.Fed.Document.Regions {
 		z := &zone{f: f, name: r.Name, operator: f.net.Fed.Operator(r.Name, 0)}
 		z.log = [][]byte{fsm.EncodeGenesis(time.Now().UnixMilli(), f.net.Fed.Document.Canonical())}
@@ -91,18 +91,18 @@ func newFederation(t *testing.T, regions int, gossip bool) *federation {
 	return f
 }
 
-func (f *federation) document(digest [32]byte) ([]byte, bool) {
+func (f *testFederation) document(digest [32]byte) ([]byte, bool) {
 	return f.net.Fed.Document.Canonical(), digest == f.net.Fed.Document.Digest()
 }
 
-func (f *federation) all() (all []*voter) {
+func (f *testFederation) all() (all []*voter) {
 	for _, r := range f.net.Fed.Document.Regions {
 		all = append(all, f.zones[r.Name].voters...)
 	}
 	return all
 }
 
-func (f *federation) close() {
+func (f *testFederation) close() {
 	for _, v := range f.all() {
 		v.stop()
 		if err := v.m.Close(); err != nil {
@@ -331,7 +331,7 @@ func (v *voter) follow(z *zone) error {
 }
 
 // within waits in virtual time until something holds.
-func (f *federation) within(limit time.Duration, what string, holds func() bool) time.Duration {
+func (f *testFederation) within(limit time.Duration, what string, holds func() bool) time.Duration {
 	f.t.Helper()
 	begin := time.Now()
 	for !holds() {

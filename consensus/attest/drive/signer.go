@@ -4,13 +4,35 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strings"
 	"sync"
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/certificate"
+	"github.com/bizra/bizra/consensus/link"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/pci"
 )
+
+// NewSigner returns the signer of a region. It uses the keys of the node's newest federation document, and returns
+// [attest.ErrUnsigned] while the region may not sign.
+func NewSigner(region string, document func() *federation.Document, state fsm.ViewOpener, keys func() (link.RegionKeys, error)) *attest.Keys {
+	name := func() string { return strings.TrimPrefix(document().Origin(region), document().Name+"/") }
+	return &attest.Keys{Region: name, Open: func(version int64) (log, cosign pci.Signer, err error) {
+		if version != document().Version { // after a restart, the state may be older than the document for a while
+			return nil, nil, attest.ErrUnsigned
+		}
+		// The Raft log of a survivor can have seals and votes that the lost voters never committed. They may have signed different ones.
+		if needs, err := fsm.Query(state, (*fsm.View).NeedsKeys); err != nil || needs {
+			return nil, nil, errors.Join(attest.ErrUnsigned, err)
+		}
+		k, err := keys()
+		return k.Log, k.Cosign, err
+	}}
+}
 
 const signaturesMax = 64 // being made or waiting for the machine
 

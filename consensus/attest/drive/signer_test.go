@@ -35,7 +35,7 @@ func TestKeysInAToken(t *testing.T) {
 		pulled []string // regions
 	}{{"the origin's", []string{"a"}}, {"the cosigners'", []string{"b", "c", "d"}}} {
 		t.Run(c.name, func(t *testing.T) {
-			virtual(t, 4, true, func(t *testing.T, f *federation) {
+			virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 				pulled, signed := map[string]*atomic.Bool{}, new(atomic.Int64)
 				for name, z := range f.zones {
 					pulled[name] = new(atomic.Bool)
