@@ -142,9 +142,9 @@ func (a *action) read(env *pci.Envelope, region string, hasMarket bool) error {
 		if r := o.Text("region", 63); r != region {
 			o.Fault("data.region is %q: this proof was sent to region %q", r, region)
 		}
-	}
-	if (a.operator || a.trade != nil || a.name == ActionPatternElevate || a.name == ActionApprovalGrant) && env.Payload.StateHash != "" {
-		o.Fault("payload.state_hash must be empty for %s", a.name)
+		if env.Payload.StateHash != "" && a.name != ActionSessionOpen { // openSession refuses that later, with an entry
+			o.Fault("payload.state_hash must be empty for %s", a.name)
+		}
 	}
 	if err := o.Done(); err != nil {
 		return err
@@ -162,6 +162,37 @@ func (a *action) read(env *pci.Envelope, region string, hasMarket bool) error {
 		a.step.StateHash = h
 	}
 	return nil
+}
+
+// applyAction applies an action to scratch, after [Machine.judge] has checked its sender.
+func (m *Machine) applyAction(j *judgement) error {
+	act := j.act
+	switch act.name {
+	case ActionAgentRegister:
+		return m.registerAgent(act.register, j.at.log)
+	case ActionAgentRevoke:
+		return m.revokeAgent(act.revoke, j.at.log)
+	case ActionTextErase:
+		return m.eraseTexts(j)
+	case ActionApprovalGrant:
+		return m.grantApproval(j)
+	case ActionRegionVoter:
+		return m.changeVoters(&act.voter)
+	case ActionFederationAdopt:
+		return m.adoptDocument(j)
+	case ActionRegionRecover:
+		return m.recoverRegion(j)
+	case ActionFederationApprove:
+		return m.approveDocument(j)
+	case ActionMarketIssue, ActionMarketReassess, ActionMarketBuy, ActionMarketRelease, ActionMarketPay:
+		return m.applyTrade(j)
+	case ActionPatternElevate:
+		return nil // it changes no state
+	default: // session.open and the steps of a session
+		act.step.TimeMillis = j.at.log
+		act.step.Data = session.Hash(pci.DigestOf(j.env.Payload.Data))
+		return m.applySession(j)
+	}
 }
 
 func sessionID(o *pci.Object) string {

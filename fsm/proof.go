@@ -285,32 +285,7 @@ func (m *Machine) judge(j *judgement) error {
 			return err
 		}
 	}
-	switch act.name {
-	case ActionAgentRegister:
-		return m.registerAgent(act.register, j.at.log)
-	case ActionAgentRevoke:
-		return m.revokeAgent(act.revoke, j.at.log)
-	case ActionTextErase:
-		return m.eraseTexts(j)
-	case ActionApprovalGrant:
-		return m.grantApproval(j)
-	case ActionRegionVoter:
-		return m.changeVoters(&act.voter)
-	case ActionFederationAdopt:
-		return m.adoptDocument(j)
-	case ActionRegionRecover:
-		return m.recoverRegion(j)
-	case ActionFederationApprove:
-		return m.approveDocument(j)
-	case ActionMarketIssue, ActionMarketReassess, ActionMarketBuy, ActionMarketRelease, ActionMarketPay:
-		return m.applyTrade(j)
-	case ActionPatternElevate:
-		return nil // it changes no state
-	default:
-		act.step.TimeMillis = j.at.log
-		act.step.Data = session.Hash(pci.DigestOf(env.Payload.Data))
-		return m.applySession(j)
-	}
+	return m.applyAction(j)
 }
 
 // checkOperators refuses a change of the region if too few of its operators have signed it.
