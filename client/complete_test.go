@@ -3,6 +3,8 @@ package client_test
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -56,6 +58,24 @@ func TestComplete(t *testing.T) {
 	}
 	if _, err := client.Complete(&client.Payload{}, client.Sender{}, known); err == nil {
 		t.Error("signed without a key")
+	}
+}
+
+// TestBuilds compares Builds with the table of actions. The data of an action that continues a session begins with session.
+func TestBuilds(t *testing.T) {
+	page, err := os.ReadFile("../docs/protocol.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` \\| (?:agent|operator|agent, operator) \\| (.*)").FindAllStringSubmatch(string(page), -1)
+	if len(rows) < 19 {
+		t.Fatalf("docs/protocol.md has only %d actions", len(rows))
+	}
+	for _, row := range rows {
+		p := client.Payload{Action: row[1]}
+		if want := strings.HasPrefix(row[2], "`session"); p.Builds() != want {
+			t.Errorf("Builds of %s is %t, want %t as in docs/protocol.md", p.Action, p.Builds(), want)
+		}
 	}
 }
 

@@ -119,10 +119,9 @@ func TestProtocolTables(t *testing.T) {
 			t.Errorf("no row %q", row)
 		}
 	}
-	for _, a := range []string{fsm.ActionAgentRegister, fsm.ActionAgentRevoke, fsm.ActionRegionVoter, fsm.ActionSessionOpen,
-		fsm.ActionSessionTransition, fsm.ActionSessionBranch, fsm.ActionSessionMerge, fsm.ActionSessionRollback} {
+	for _, a := range actionsInCode(t) {
 		if !strings.Contains(string(doc), "| `"+a+"` |") {
-			t.Errorf("action %s has no row", a)
+			t.Errorf("action %s has no row in docs/protocol.md", a)
 		}
 	}
 }

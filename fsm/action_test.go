@@ -1,0 +1,179 @@
+package fsm_test
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/pci"
+)
+
+// actionData is valid payload.data of an action.
+type actionData struct {
+	action   string
+	required map[string]any // with region, unless the action continues a session
+	optional map[string]any
+}
+
+// validData has at least one row for each action.
+func validData() []actionData {
+	type members = map[string]any
+	hash := strings.Repeat("0", 64)
+	reason := members{"reason": "r"}
+	effects := []any{members{"does": "read", "what": "files", "where": "project"}}
+	cosigners := members{"cosigners": members{"at": start, "signatures": []any{members{"operator": hexKey("z"), "signature": hash + hash}}}}
+	return []actionData{
+		{"agent.register", register("z", hexKey("z"), "o"), members{"approver": true}},
+		{"agent.revoke", members{"region": "a", "agent_id": "alice"}, reason},
+		{"approval.grant", members{"region": "a", "agent_id": "alice", "call": hash, "effects": effects, "until": start + 1000, "once": true}, nil},
+		{"federation.adopt", members{"region": "a", "version": 2, "digest": hash}, cosigners},
+		{"federation.approve", members{"region": "a", "version": 2, "digest": hash}, cosigners},
+		{"market.buy", members{"region": "a", "licence": 1, "limit_micro": 1, "price_micro": 1}, nil},
+		{"market.issue", members{"region": "a", "resource": "cpu", "quantity": 1, "price_micro": 1}, nil},
+		{"market.pay", members{"region": "a", "to": "o", "amount_micro": 1}, nil},
+		{"market.reassess", members{"region": "a", "licence": 1, "price_micro": 1}, nil},
+		{"market.release", members{"region": "a", "licence": 1}, nil},
+		{"pattern.elevate", members{"region": "a", "name": "n", "statement": "s", "belief": 0.5, "entropy": 0.5, "potential": 0.25, "observations": 1}, members{"session": "s"}},
+		{"region.recover", members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash}, cosigners},
+		{"region.recover", members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash, "version": 2, "digest": hash}, nil},
+		{"region.voter", members{"region": "a", "op": "remove", "node": hexKey("a-1")}, cosigners},
+		{"region.voter", members{"region": "a", "op": "replace", "node": hexKey("n1"), "name": "n1", "replaces": hexKey("a-1")},
+			members{"addresses": []any{"/ip4/127.0.0.1/tcp/4001"}}},
+		{"session.branch", members{"session": "s", "name": "n"}, reason},
+		{"session.merge", members{"session": "s", "heads": []any{hash, strings.Repeat("1", 64)}}, reason},
+		{"session.open", members{"region": "a", "session": "s"}, members{"agents": []any{"b"}, "reason": "r"}},
+		{"session.rollback", members{"session": "s", "ancestor": hash, "reason": "r"}, nil},
+		{"session.transition", members{"session": "s", "to": "active"}, members{"type": "standard", "reason": "r", "operation": "o", "operation_type": "t",
+			"intent": "i", "input": members{}, "meta": members{"k": 1}, "effects": effects, "approval": "click", "observation": 0.5, "task": "plan",
+			"use": members{"tokens": 1, "time_ms": 2}, "resource": members{"type": "cpu", "quantity": 1}}},
+		{"text.erase", members{"region": "a", "agent_id": "alice"}, reason},
+		{"text.erase", members{"region": "a", "session": "s"}, reason},
+		{"text.erase", members{"region": "a", "texts": []any{hash}}, reason},
+	}
+}
+
+// actionsInCode returns the values of the constants named Action…, in this package and those below it.
+func actionsInCode(t *testing.T) (actions []string) {
+	t.Helper()
+	constant := regexp.MustCompile(`(?m)^(?:const |\t)Action\w* += "([^"]+)"`)
+	for _, files := range []string{"*.go", "*/*.go"} {
+		sources, err := filepath.Glob(files)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, source := range sources {
+			text, err := os.ReadFile(source)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range constant.FindAllSubmatch(text, -1) {
+				actions = append(actions, string(m[1]))
+			}
+		}
+	}
+	if len(actions) < 19 {
+		t.Fatalf("found only these actions in the code: %v", actions)
+	}
+	return actions
+}
+
+// TestDataOfEveryAction tries each member of each action missing, with another type and too long. A proof with wrong data
+// is refused with SCHEMA and gets no entry.
+func TestDataOfEveryAction(t *testing.T) {
+	rows := validData()
+	for _, action := range actionsInCode(t) {
+		if !slices.ContainsFunc(rows, func(d actionData) bool { return d.action == action }) {
+			t.Errorf("action %s has no row in validData: add one", action)
+		}
+	}
+	for _, row := range rows {
+		t.Run(row.action, row.tryVariants)
+	}
+}
+
+func (d actionData) tryVariants(t *testing.T) {
+	r := newRig(t, testfed.New(1, 3, testfed.Market))
+	signer := r.registered("alice")
+	if fsm.NeedsOperator(d.action) {
+		signer = r.operator().Sender
+	}
+	try := func(what string, data map[string]any, stateHash string, malformed bool) {
+		t.Helper()
+		size := r.size()
+		rec := r.submit(signer.Sign(d.action, data, stateHash))[0]
+		// A missing federation document has the same code, but is noticed only if the data is valid.
+		refused := rec.Code == pci.RejectSchema && !strings.Contains(rec.Reason, "was not sent with the proof")
+		if refused != malformed || malformed && (r.size() != size || rec.HasEntry) {
+			t.Errorf("with %s: %v %q, has an entry: %t; want SCHEMA and no entry: %t", what, rec.Code, rec.Reason, rec.HasEntry, malformed)
+		}
+	}
+	full := maps.Clone(d.required)
+	maps.Copy(full, d.optional)
+	changed := func(name string, v any) map[string]any {
+		data := maps.Clone(full)
+		if data[name] = v; v == nil {
+			delete(data, name)
+		}
+		return data
+	}
+	stateHash := strings.Repeat("0", 64)
+	if _, hasRegion := full["region"]; hasRegion {
+		try("a state_hash", full, stateHash, d.action != fsm.ActionSessionOpen) // session.open is refused later, with an entry
+		stateHash = ""
+		try("another region", changed("region", "b"), stateHash, true)
+	}
+	try("all members", full, stateHash, false) // otherwise each refusal could have another cause
+	try("an unknown member", changed("surprise", 1), stateHash, true)
+	for name, value := range full {
+		_, required := d.required[name]
+		try("no "+name, changed(name, nil), stateHash, required)
+		if name == "input" { // it may be any value
+			continue
+		}
+		var otherType any = true
+		if _, isBool := value.(bool); isBool {
+			otherType = 1
+		}
+		try("another type of "+name, changed(name, otherType), stateHash, true)
+		length := 2000
+		if name == "statement" {
+			length = pattern.StatementBytesMax + 1
+		}
+		try("a long "+name, changed(name, strings.Repeat("x", length)), stateHash, true)
+	}
+}
+
+// TestValuesOfSteps tries members that have the right type and a wrong value.
+func TestValuesOfSteps(t *testing.T) {
+	r := newRig(t, testfed.New(1, 3))
+	a, head := r.registered("alice"), strings.Repeat("0", 64)
+	for action, d := range map[string]map[string]any{
+		"session.merge":      {"session": "s", "heads": []any{head}},
+		"session.transition": {"session": "s", "to": "init"},
+	} {
+		if rec := r.submit(a.Sign(action, d, head))[0]; rec.Code != pci.RejectSchema {
+			t.Errorf("%s %v: %v", action, d, rec.Code)
+		}
+	}
+	for _, meta := range []map[string]any{{"description": 1}, {"description": strings.Repeat("x", 4097)}, {"rationale": []any{}}, {"pii_detected": "no"}, {"toxicity_detected": 0},
+		{"ethics_violation": nil}, {"knowledge_gap": "big"}, {"knowledge_gap": 1.01}, {"knowledge_gap": -0.01}} {
+		if rec := r.submit(a.Sign("session.transition", to("s", "active", "meta", meta), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
+			t.Errorf("meta %v: %v", meta, rec.Code)
+		}
+	}
+	for _, use := range []map[string]any{{"tokens": -1}, {"time_ms": 1.5}, {"tokens": 1, "iterations": 1}} {
+		if rec := r.submit(a.Sign("session.transition", to("s", "active", "use", use), head))[0]; rec.Code != pci.RejectSchema {
+			t.Errorf("use %v: %v", use, rec.Code)
+		}
+	}
+	if rec := r.submit(a.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "cpu"}), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
+		t.Errorf("a resource without a quantity: %v", rec.Code)
+	}
+}
