@@ -43,6 +43,7 @@ func TestOpenAPI(t *testing.T) {
 		if err := os.WriteFile("openapi.json", want, 0o644); err != nil {
 			t.Fatal(err)
 		}
+		openapiText = want // the old file was embedded, and TestDocs needs the new one
 		return
 	}
 	if !bytes.Equal(want, openapiText) {
