@@ -15,6 +15,9 @@ import (
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/gossip"
+	"github.com/bizra/bizra/gossip/members"
+	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 )
@@ -45,8 +48,8 @@ func (n *Node) startAttest(r *region.Region) error {
 }
 
 func (n *Node) onAlarm(a attest.Alarm) {
-	n.alarms.raise(a)
-	n.cfg.Hooks.Alarm(a)
+	n.status.Alarms.Raise(a)
+	callHook(n.cfg.Hooks.Alarm, a)
 }
 
 // onSealAgreed is called when a majority of the voters has the same result for a seal.
@@ -102,7 +105,7 @@ func (s attestViews) Copy(origin string, fn func(*fsm.View) error) error {
 
 // certificateReceived stores a verified certificate if it is the region's newest.
 func (n *Node) certificateReceived(l attest.NewCertificate) {
-	n.cfg.Hooks.Certificate(l)
+	callHook(n.cfg.Hooks.Certificate, l)
 	if !n.certificates.Add(l) || l.Origin != n.home.Identity.Region {
 		return
 	}
@@ -159,4 +162,70 @@ func (n *Node) regionKeys() (link.RegionKeys, error) { return n.home.RegionKeys(
 func (n *Node) cosignKey() (pci.Signer, error) {
 	keys, err := n.regionKeys()
 	return keys.Cosign, err
+}
+
+func (n *Node) startGossip() (err error) {
+	doc := n.Document()
+	n.router, err = gossip.New(n.host, n.access, gossip.Config{Federation: doc.Name, Regions: len(doc.Regions), Voter: n.home.Votes(),
+		Share: n.cfg.Memo.Share, Metrics: n.registry, Logger: n.log})
+	if err != nil {
+		return err
+	}
+	n.closers.Add(n.router.Close)
+	r := n.router
+	n.certificates.Handle(r, n.openStatement, n.attestationReceived)
+	n.patterns = patterns.New(patterns.Config{Gossip: r, Validate: patterns.Registered(n.Document, n.readLedger),
+		State: n.state, Leading: n.leads, Go: n.workers.Go, Metrics: n.registry, Logger: n.log})
+	n.liveness, err = members.New(members.Config{Federation: doc.Name, Regions: len(doc.Regions), Host: n.host, Access: n.access, Gossip: r, Version: n.cfg.Version,
+		Entries: func() uint64 { return uint64(n.feed.Size()) }, Leading: n.leads, StateVersion: n.versions.OfRegion, Verify: n.cfg.Memo.Verify, Metrics: n.registry, Logger: n.log}) //nolint:gosec // a size is never negative
+	if err != nil {
+		return err
+	}
+	n.closers.Add(n.liveness.Close)
+	r.Start()
+	n.liveness.Start()
+	return nil
+}
+
+// CertificateCopies counts the copies of certificates that this node received by gossip.
+func (n *Node) CertificateCopies() gossip.Copies { return n.router.Certificates() }
+
+// regionVersions implements link.Versions.Regions.
+func (n *Node) regionVersions() map[string]int64 {
+	versions := map[string]int64{}
+	for _, r := range n.liveness.Regions() {
+		versions[r.Name] = r.StateVersion
+	}
+	return versions
+}
+
+func (n *Node) leads() bool {
+	r := n.region.Load()
+	return r != nil && r.IsLeader()
+}
+
+func (n *Node) attestationReceived(payload []byte) {
+	if d := n.attest.Load(); d != nil {
+		d.Received(payload)
+		return
+	}
+	st, err := n.openStatement(payload)
+	if err != nil {
+		return // the document has changed since the message was verified
+	}
+	switch st.Kind {
+	case attest.KindCertificate:
+		n.certificateReceived(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note})
+	case attest.KindEvidence:
+		n.certificates.AddEvidence(st.Origin)
+	}
+}
+
+func (n *Node) openStatement(payload []byte) (*attest.Statement, error) {
+	return n.cfg.Memo.OpenStatement(payload, n.Document())
+}
+
+func (n *Node) publish(t attest.Topic, data []byte) error {
+	callHook(n.cfg.Hooks.Publish, t)
+	return certcache.Publish(n.router, t, data)
 }

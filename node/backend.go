@@ -1,10 +1,8 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/bizra/bizra/api"
@@ -15,8 +13,7 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -137,81 +134,40 @@ func (b backend) Ready(context.Context) error {
 	return nil
 }
 
-// NotReady returns the reason why the node cannot serve, or "" if it can.
-func (n *Node) NotReady() string {
-	if err := n.Failure(); err != nil {
-		return "this node has stopped: " + err.Error()
-	}
-	r := n.region.Load()
-	if r == nil {
-		s, open := n.member.Status()
-		if !open || !s.Following {
-			if err := n.checkInvitation(); err != nil {
-				return "the region refuses this member: " + err.Error() +
-					". Ask an operator for a new invitation (`bizra federation invite --node-key`), save it as " + home.FileInvitation + " in the node's home and start the node again"
-			}
-			return "this member does not follow a node of its region yet"
-		}
-		if n.ledgerSize() == 0 {
-			return noLedgerYet
-		}
-		if !s.CaughtUp {
-			return fmt.Sprintf("this member is still applying earlier entries of its region: it has %d of %d", s.Size, s.Size+s.LagEntries)
-		}
-		return ""
-	}
-	if err := r.Failed(); err != nil {
-		return "this voter has stopped: " + err.Error()
-	}
-	switch {
-	case r.Phase() == region.PhaseFounding:
-		return "the region is not founded yet: not all of its founding voters have started" + n.missingVoters()
-	case n.roster.Removed(r):
-		return link.ErrRemoved.Error()
-	case r.LeaderID() == "":
-		return "the region has no leader as far as this node knows" + cmp.Or(n.missingVoters(), n.replacedHint())
-	case r.Status().CommitIndex == 0:
-		// Heartbeats arrive at once, but entries up to 10 s later, because the leader retries less often while a
-		// voter is down.
-		return "this voter has not received any entries from the region since it started"
-	case n.ledgerSize() == 0:
-		return noLedgerYet
-	case !n.caughtUp.Load():
-		return fmt.Sprintf("this voter is still applying earlier entries of its region: it has %d", n.ledgerSize())
-	}
-	return ""
-}
-
-// checkInvitation returns an error if the member's invitation is not valid under the current document.
-func (n *Node) checkInvitation() error {
-	if n.home.Invitation == nil {
-		return nil // the document lists the node
-	}
-	inv, err := p2p.ParseInvitation(n.home.Invitation)
-	if err != nil {
-		return err
-	}
-	return inv.Verify(n.Document(), n.cfg.Env.Wall())
-}
-
-const noLedgerYet = "the ledger has no entries yet"
-
-// ledgerSize returns the number of entries in the ledger, or 0 if it cannot be read.
-func (n *Node) ledgerSize() int64 {
-	size, _ := fsm.Query(n.state, func(v *fsm.View) (int64, error) { return v.Ledger().Size() })
-	return size
-}
-
-// certifiedSize returns the number of certified entries, or 0 if it cannot be read.
-func (n *Node) certifiedSize() int64 {
-	size, _ := fsm.Query(n.state, (*fsm.View).CertifiedSize)
-	return size
-}
-
 func (b backend) Status(ctx context.Context) (*client.Status, error) {
 	s, err := b.n.Status()
 	if err == nil {
-		b.n.addVitals(ctx, s)
+		b.n.status.AddVitals(ctx, s)
 	}
 	return s, err
+}
+
+func (b backend) Patterns(_ context.Context, f client.PatternFilter, from, limit int) ([]client.Pattern, error) {
+	return b.n.patterns.List(patterns.Filter(f), from, limit), nil
+}
+
+func (b backend) Pattern(_ context.Context, digest [32]byte) (*client.PatternRecord, error) {
+	item, env, ok := b.n.patterns.Get(digest)
+	if !ok {
+		return nil, fsm.ErrNotFound
+	}
+	return &client.PatternRecord{Pattern: item, Proof: env.Canonical()}, nil
+}
+
+func (b backend) Changed() <-chan struct{} { return b.n.feed.Changed() }
+
+func (b backend) Outlook(context.Context) (*client.Outlook, error) {
+	o, err := b.n.status.Outlook()
+	return o, apiError(err)
+}
+
+func (b backend) FederationStatus(context.Context) (*client.FederationStatus, error) {
+	s, err := b.n.status.Federation()
+	return s, apiError(err)
+}
+
+func (b backend) Peers(context.Context) (*client.Peers, error) { return b.n.status.Peers(), nil }
+
+func (b backend) Reachability(ctx context.Context) (*client.Reachability, error) {
+	return b.n.status.Reachability(ctx), ctx.Err()
 }

@@ -6,15 +6,28 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/activity/otlp"
 	"github.com/bizra/bizra/api"
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/member"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/internal/filelimit"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/p2p"
 )
 
 // Config configures a node. Everything else is in its home.
@@ -64,7 +77,6 @@ func (c Config) withDefaults() Config {
 	if c.Memo.OpenStatement == nil {
 		c.Memo.OpenStatement = attest.Open
 	}
-	c.Hooks = c.Hooks.withDefaults()
 	return c
 }
 
@@ -78,4 +90,95 @@ func (c Config) validate() error {
 	return nil
 }
 
-const httpConnectionsMax = 1024
+// Env provides a node's disk, network and clock. The simulator has its own, and runs the same node otherwise.
+//
+// Two things are not in Env: Config.Raft.OpenLog opens Raft's log, and Raft's other files are always in the home.
+type Env interface {
+	// OpenHome reads and locks the home of a node that is about to run.
+	OpenHome(dir string) (*home.Home, error)
+	// NewHost connects the node to its network.
+	NewHost(cfg p2p.Config) (host.Host, error)
+	// OpenStore opens the store in a directory, or creates it.
+	OpenStore(dir string, o pebblestore.Options) (store.Store, error)
+	// RemoveStore removes a store if it exists.
+	RemoveStore(dir string) error
+	// BookPath returns the file of the address book, or "" to keep it in memory.
+	BookPath(h *home.Home) string
+	// Registry returns the registry for the node's metrics. Nodes with the same registry share them.
+	Registry() *prometheus.Registry
+	// Wall returns the time of the wall clock, which may be wrong. Delays always use package time.
+	Wall() time.Time
+}
+
+// Memo replaces functions by versions that share their results between the nodes of one process. The simulator uses it.
+// Each field may be nil.
+type Memo struct {
+	OpenEntries   follow.OpenEntries                                            // [follow.ParseEntries]
+	OpenStatement func([]byte, *federation.Document) (*attest.Statement, error) // [attest.Open]
+	Directory     func(*federation.Document) *p2p.Directory                     // [p2p.NewDirectory]
+	Credential    func([]byte, *federation.Document) (*p2p.Credential, error)   // [p2p.NewCredential]
+	Verify        members.Verify                                                // [members.Config.Verify]
+	Share         func(id string, data []byte) []byte                           // [gossip.Config.Share]
+
+	// These two replace a state machine and its store by a position in a ledger that several nodes share.
+	OpenCopy        func(dir string, cfg fsm.Config) (follow.CopyReplica, error) // [follow.OpenCopy]
+	OpenMemberState func(dir string, cfg fsm.Config) (MemberState, error)        // [OpenMemberState]
+}
+
+// MemberState is the state of a member, with what the rest of the node reads from it.
+type MemberState interface {
+	member.State
+	// InForce is [fsm.Machine.InForce], ProveCertified [fsm.Machine.ProveCertified].
+	InForce() *federation.Document
+	ProveCertified(sessionID string) (*fsm.SessionProof, error)
+}
+
+// OSEnv returns the environment of a real node: the operating system's disk, network and clock.
+func OSEnv() Env { return osEnv{} }
+
+type osEnv struct{}
+
+func (osEnv) OpenHome(dir string) (*home.Home, error)   { return home.Lock(dir) }
+func (osEnv) NewHost(cfg p2p.Config) (host.Host, error) { return p2p.NewHost(cfg) }
+
+func (osEnv) RemoveStore(dir string) error   { return os.RemoveAll(dir) }
+func (osEnv) Registry() *prometheus.Registry { return prometheus.NewRegistry() }
+func (osEnv) Wall() time.Time                { return time.Now() }
+func (osEnv) BookPath(h *home.Home) string   { return h.Path(home.FilePeers) }
+
+func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
+	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
+		return nil, err
+	}
+	return pebblestore.Open(dir, o)
+}
+
+type storedMember struct{ fsm.Stored }
+
+func (f *storedMember) Certify(signed []byte) error {
+	_, err := f.ApplyCertificate(signed) // an error means that the seal is missing or already certified
+	return err
+}
+
+// OpenMemberState opens a member's state in a store. It closes the store if that fails; otherwise Close does.
+func OpenMemberState(st store.Store, cfg fsm.Config) (MemberState, error) {
+	m, err := fsm.Open(st, cfg)
+	if err != nil {
+		return nil, errors.Join(err, st.Close())
+	}
+	return &storedMember{fsm.Stored{Machine: m, Store: st}}, nil
+}
+
+// Hooks are called when something happens in the node. They must not block. Each may be nil.
+type Hooks struct {
+	Applied     func(res *fsm.Result)         // a result of the region's own Raft
+	Certificate func(l attest.NewCertificate) // a verified certificate
+	Alarm       func(a attest.Alarm)          // an alarm of attestation
+	Publish     func(t attest.Topic)          // before a message of attestation is published
+}
+
+func callHook[T any](hook func(T), event T) {
+	if hook != nil {
+		hook(event)
+	}
+}

@@ -1,18 +1,12 @@
 package node
 
 import (
-	"encoding/hex"
-	"fmt"
-	"time"
-
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
@@ -131,39 +125,4 @@ func (n *Node) foreignVoters() map[peer.ID]p2p.ForeignVoter {
 		return c.Voters()
 	}
 	return nil
-}
-
-func (n *Node) regionStatus() []client.RegionStatus {
-	c := n.copies.Load()
-	if c == nil {
-		return nil
-	}
-	var list []client.RegionStatus
-	for _, st := range c.Status() {
-		r := client.RegionStatus{Region: st.Region, Following: st.Following || st.Standby && st.Open, Size: st.Size, LagEntries: st.LagEntries, LagMillis: st.LagMillis,
-			AgeMillis: st.Age.Milliseconds(), Refused: st.Refused, Rebuilt: st.Rebuilt}
-		if st.Seal != nil {
-			r.Seal = sealStatus(st.Seal)
-		}
-		if !st.EarlyUntil.IsZero() {
-			r.EarlyUntil = st.EarlyUntil.UTC().Format(time.RFC3339Nano)
-		}
-		if st.Blame != nil {
-			r.Blamed = fmt.Sprintf("%s: %s", st.Blame.Code, st.Blame.Detail)
-		}
-		switch {
-		case st.Paused != "":
-			r.Reason = st.Paused
-		case !st.Open:
-			r.Reason = st.Error
-		case !st.Following:
-			r.Reason = st.LastError
-		}
-		list = append(list, r)
-	}
-	return list
-}
-
-func sealStatus(s *fsm.Seal) *client.SealStatus {
-	return &client.SealStatus{Number: s.Number, Size: s.Size, Root: hex.EncodeToString(s.Root[:]), State: hex.EncodeToString(s.State[:]), Time: outcome.Time(s.TimeMillis)}
 }

@@ -55,7 +55,7 @@ func TestVotersCopyTheOtherRegions(t *testing.T) {
 	size = submit()
 	b = startNode(t, homeB, a.Addresses()...)
 	awaitRegion(t, b, "b has caught up", has(size))
-	if st := b.regionStatus()[0]; st.Rebuilt != 0 {
+	if st := b.status.Regions()[0]; st.Rebuilt != 0 {
 		t.Errorf("a sound copy was begun anew: %+v", st)
 	}
 	closeNode(t, b)

@@ -36,7 +36,7 @@ func awaitRegion(t *testing.T, n *Node, what string, is func(client.RegionStatus
 	t.Helper()
 	var last []client.RegionStatus
 	done := func() bool {
-		last = n.regionStatus()
+		last = n.status.Regions()
 		return len(last) == 1 && is(last[0])
 	}
 	if !check.Within(time.Minute, func() bool { return done() || n.Failure() != nil }) || n.Failure() != nil {
@@ -49,7 +49,7 @@ func TestAFederationOfOneRegionCopiesNothing(t *testing.T) {
 	dir, _ := newHome(t)
 	n := startNode(t, dir)
 	awaitReady(t, n)
-	if n.copies.Load() != nil || n.regionStatus() != nil || n.foreignVoters() != nil {
+	if n.copies.Load() != nil || n.status.Regions() != nil || n.foreignVoters() != nil {
 		t.Error("there are copies of no region")
 	}
 	closeNode(t, n)
@@ -88,13 +88,13 @@ func TestACopyIsBuiltAnewFromFellows(t *testing.T) {
 	}
 	last := startNode(t, homes[5], nodes[3].Addresses()...)
 	has := func() (size int64) {
-		for _, st := range last.regionStatus() { // none before copies are followed
+		for _, st := range last.status.Regions() { // none before copies are followed
 			size = st.Size
 		}
 		return size
 	}
 	if !check.Within(30*time.Second, func() bool { return has() > 0 }) {
-		t.Errorf("the copy is not there again: %+v", last.regionStatus())
+		t.Errorf("the copy is not there again: %+v", last.status.Regions())
 	}
 	closeNode(t, last)
 	closeNode(t, nodes[4])

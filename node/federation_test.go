@@ -1,43 +1,13 @@
 package node
 
 import (
-	"fmt"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/client"
-	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 )
-
-func TestAlarms(t *testing.T) {
-	var a alarms
-	for i := range alarmsMax + 3 {
-		a.raise(attest.Alarm{Kind: attest.AlarmForked, Region: fmt.Sprint("r", i), Detail: "first"})
-	}
-	a.raise(attest.Alarm{Kind: attest.AlarmForked, Region: "r9", Detail: "second"})
-	a.raise(attest.Alarm{Kind: attest.AlarmRefused, Region: "r9"}) // read from the status, while it holds
-	a.raise(attest.Alarm{Kind: attest.AlarmCertificate, Region: "r9", Detail: "two"})
-	list := a.all(&attest.MachineStatus{Regions: []attest.RegionStatus{
-		{Region: "b", Refuses: "diverged: entry 3"}, {Region: "c", Refused: "time", Diverged: "time: goes back"}, {Region: "d", Evidence: true}, {Region: "e"}}})
-	if len(list) != alarmsMax+4 {
-		t.Fatalf("%d alarms", len(list))
-	}
-	for _, want := range []client.AlarmEvent{{Kind: client.AlarmForked, Region: "r9", Detail: "second"}, {Kind: client.AlarmCertificate, Region: "r9", Detail: "two"},
-		{Kind: client.AlarmRefused, Region: "b", Detail: "diverged: entry 3"}, {Kind: client.AlarmRefuses, Region: "c", Detail: "time"},
-		{Kind: client.AlarmDiverged, Region: "c", Detail: "time: goes back"}, {Kind: client.AlarmEvidence, Region: "d", Detail: evidenceText}} {
-		if !slices.Contains(list, want) {
-			t.Errorf("no %+v", want)
-		}
-	}
-	if slices.ContainsFunc(list, func(e client.AlarmEvent) bool {
-		return e.Region == "r0" || e.Region == "e" || e.Detail == "first" && e.Region == "r9"
-	}) {
-		t.Error("an alarm that is past is kept, or one that is none")
-	}
-}
 
 // TestStatusShowsAPendingRegion: region a begins with version 2 of the document and cannot reach region b, so it cannot take over the locks.
 func TestStatusShowsAPendingRegion(t *testing.T) {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -31,10 +30,13 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/gossip"
+	"github.com/bizra/bizra/gossip/members"
+	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/internal/closers"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/status"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -45,22 +47,21 @@ type Node struct {
 	log      *slog.Logger
 	started  time.Time
 	registry *prometheus.Registry
-	metrics  *metrics
+	metrics  *status.Metrics
+	status   *status.Reporter
 
-	host         host.Host
-	access       *p2p.Access
-	strangers    *p2p.StrangerLimiter
-	peers        *p2p.PeerManager
-	state        *state
-	feed         *follow.Feed
-	queue        *submit.Queue
-	reads        *read.Reader
-	api          *api.Server
-	vitals       probe[vital]
-	reachability probe[client.VoterReach]
-	traces       *trace.Recorder // nil if there is no receiver of traces
-	tracker      *trace.Tracker  // nil if traces is nil
-	listen       net.Listener
+	host      host.Host
+	access    *p2p.Access
+	strangers *p2p.StrangerLimiter
+	peers     *p2p.PeerManager
+	state     *state
+	feed      *follow.Feed
+	queue     *submit.Queue
+	reads     *read.Reader
+	api       *api.Server
+	traces    *trace.Recorder // nil if there is no receiver of traces
+	tracker   *trace.Tracker  // nil if traces is nil
+	listen    net.Listener
 
 	witnesses *witness.Client // set before the HTTP API starts
 
@@ -72,12 +73,13 @@ type Node struct {
 	withheld atomic.Pointer[link.Seals]
 	voters   atomic.Pointer[link.Voters] // nil on a member
 
-	gossip       gossipState
+	router       *gossip.Router
+	liveness     *members.Service
+	patterns     *patterns.Store
 	attest       atomic.Pointer[drive.Driver] // nil on a member
 	certificates *certcache.Cache
 	versions     link.Versions
 	chooser      *choose.Driver
-	alarms       alarms
 
 	region atomic.Pointer[region.Region] // nil on a member
 	member member.Member                 // has no state on a voter
@@ -90,14 +92,12 @@ type Node struct {
 	ctx              context.Context // ends with Close
 	cancel           context.CancelFunc
 	workers          sync.WaitGroup
-	peersTask        periodic.Task    // runs refreshPeers
-	waits            periodic.WaitLog // owned by peersTask
-	waitsChecked     time.Time        // owned by peersTask
-	catchUpTask      periodic.Task    // runs until the voter has caught up once
-	caughtUp         atomic.Bool      // the voter has applied everything that was committed before it started
-	certificatesTask periodic.Task    // see startCertificatePoll
-	versionsTask     periodic.Task    // runs versions.Poll
-	chooseTask       periodic.Task    // runs pollChooser
+	peersTask        periodic.Task // runs refreshPeers
+	catchUpTask      periodic.Task // runs until the voter has caught up once
+	caughtUp         atomic.Bool   // the voter has applied everything that was committed before it started
+	certificatesTask periodic.Task // see startCertificatePoll
+	versionsTask     periodic.Task // runs versions.Poll
+	chooseTask       periodic.Task // runs pollChooser
 	closers          closers.List
 
 	failOnce sync.Once
@@ -121,7 +121,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	if err := home.CheckAgent(h.Keys); err != nil {
 		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late", "error", err)
 	}
-	n.metrics = newMetrics(n)
+	n.metrics = status.NewMetrics(n.registry)
 	if cfg.Traces.URL != "" {
 		n.traces = new(trace.Recorder)
 	}
@@ -136,7 +136,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		}
 	}()
 	loadDocument := func() error { return n.loadDocument(ctx) }
-	for _, start := range []func() error{n.startHost, loadDocument, n.startPeerManager, n.startServices, n.startGossip, n.startTraces, n.startHTTP, n.startReplica} {
+	for _, start := range []func() error{n.startHost, loadDocument, n.startPeerManager, n.startServices, n.startGossip, n.startStatus, n.startTraces, n.startHTTP, n.startReplica} {
 		if err := start(); err != nil {
 			return n, fmt.Errorf("start node %s: %w", h.Identity.Name, home.WithAdvice(h.Dir, err))
 		}
@@ -194,6 +194,20 @@ func (n *Node) startPeerManager() (err error) {
 	return nil
 }
 
+func (n *Node) startStatus() error {
+	n.status = &status.Reporter{Program: n.cfg.Version, Started: n.started, Home: n.home, Host: n.host, HTTPAddress: n.HTTPAddress, Wall: n.cfg.Env.Wall,
+		Failure: n.Failure, CaughtUp: n.caughtUp.Load, State: n.state, Roster: n.roster, Member: &n.member, PeerManager: n.peers, Asker: n.asker, Versions: &n.versions,
+		Chooser: n.chooser, Router: n.router, Liveness: n.liveness, Voters: n.voters.Load, Copies: n.copies.Load, Attest: n.AttestStatus, Logger: n.log}
+	n.status.RegisterGauges(n.registry, n.RaftStatus, n.feed.Size)
+	return nil
+}
+
+// NotReady returns the reason why the node cannot serve, or "" if it can.
+func (n *Node) NotReady() string { return n.status.NotReady() }
+
+// Status returns the node's status as it sees it.
+func (n *Node) Status() (*client.Status, error) { return n.status.Status() }
+
 // Document returns the newest federation document that the node has, from its ledger or its home. It is nil before the node has joined.
 func (n *Node) Document() *federation.Document { return n.access.Document() }
 
@@ -204,13 +218,7 @@ func (n *Node) Metrics() prometheus.Collector { return n.registry }
 func (n *Node) Name() string { return n.home.Identity.Name }
 
 // Addresses returns the multiaddrs of the node with /p2p/ID, the most useful first.
-func (n *Node) Addresses() []string {
-	var list []string
-	for _, a := range p2p.OwnAddresses(n.host) {
-		list = append(list, a+"/p2p/"+n.host.ID().String())
-	}
-	return list
-}
+func (n *Node) Addresses() []string { return p2p.FullAddresses(n.host) }
 
 // Failed returns a channel that is closed when the node cannot continue; see [Node.Failure].
 func (n *Node) Failed() <-chan struct{} { return n.failed }
@@ -240,9 +248,7 @@ func (n *Node) failUnlessClosing(err error) {
 	}
 }
 
-func (n *Node) connected(p peer.ID) bool {
-	return n.host.Network().Connectedness(p) == network.Connected
-}
+func (n *Node) connected(p peer.ID) bool { return p2p.Connected(n.host, p) }
 
 // Close stops the node: HTTP requests first, then leadership, Raft, the state and the host. It waits for all goroutines.
 func (n *Node) Close() error {
@@ -291,4 +297,4 @@ func (n *Node) AttestStatus() attest.MachineStatus {
 }
 
 // LocalStatus reports whether the node can reach other regions.
-func (n *Node) LocalStatus() gossip.LocalStatus { return n.gossip.router.LocalOnly() }
+func (n *Node) LocalStatus() gossip.LocalStatus { return n.router.LocalOnly() }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 )
@@ -60,4 +61,9 @@ func TestCloseWhileStarting(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func (n *Node) ledgerSize() int64 {
+	size, _ := fsm.Query(n.state, func(v *fsm.View) (int64, error) { return v.Ledger().Size() })
+	return size
 }

@@ -8,9 +8,11 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/choose"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
+	"github.com/bizra/bizra/consensus/member"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
@@ -68,16 +70,16 @@ func (n *Node) newRegion() (*region.Region, error) {
 	}
 	cfg.VerifyState, cfg.AskPeer, cfg.Wall = n.state.verify, n.asker.Peer, n.cfg.Env.Wall
 	cfg.OnFailure, cfg.OnApplied, cfg.KnownVoter, cfg.MayVote = n.fail, n.onApplied, n.roster.KnownVoter, n.voteCheck.MayVote
-	cfg.PeerText = n.peerText
-	cfg.Hooks = region.Hooks{Leading: n.onLeading, Snapshot: n.metrics.snapshotTaken,
-		RPCRefused: func(raft.ServerID, error) { n.metrics.refusedRPC.Inc() },
-		ClockOff:   func(offset time.Duration) { n.metrics.clockOff.Set(offset.Seconds()) }}
+	cfg.PeerText = n.status.PeerText
+	cfg.Hooks = region.Hooks{Leading: n.onLeading, Snapshot: n.metrics.SnapshotTaken,
+		RPCRefused: func(raft.ServerID, error) { n.metrics.RefusedRPC.Inc() },
+		ClockOff:   func(offset time.Duration) { n.metrics.ClockOff.Set(offset.Seconds()) }}
 	return region.New(cfg)
 }
 
 // onLeading is called when this node gains or loses leadership.
 func (n *Node) onLeading(leading bool) {
-	n.metrics.leading.Set(instrument.Bool(leading))
+	n.metrics.Leading.Set(instrument.Bool(leading))
 	if c := n.copies.Load(); c != nil {
 		c.SetStandby(!leading && follow.UsesStandbys(len(n.Document().Regions)))
 	}
@@ -122,7 +124,7 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 
 // onApplied is called with every result of the state machine, on the goroutine that applies log entries.
 func (n *Node) onApplied(_ uint64, res *fsm.Result) {
-	n.metrics.applied(res)
+	n.metrics.Applied(res)
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
 	if res.BreakersMoved {
 		n.updateThrottle()
@@ -136,7 +138,7 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	if d := n.attest.Load(); d != nil {
 		d.Applied(res)
 	}
-	n.gossip.patterns.ShareResult(n.ctx, res)
+	n.patterns.ShareResult(n.ctx, res)
 	if v := n.voters.Load(); v != nil {
 		if res.VotersChanged {
 			v.Changed()
@@ -145,7 +147,7 @@ func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 			v.Transfer(*res.Transfer)
 		}
 	}
-	n.cfg.Hooks.Applied(res)
+	callHook(n.cfg.Hooks.Applied, res)
 }
 
 // adoptDocument saves and uses a document that is now in force. It ignores older versions, which appear again when the
@@ -262,7 +264,7 @@ const (
 
 // refreshPeers refreshes the roster. A member may have become a voter.
 func (n *Node) refreshPeers() time.Duration {
-	n.logWaiting()
+	n.status.LogWaiting()
 	n.roster.Refresh()
 	if n.region.Load() == nil {
 		return peersIdleInterval
@@ -276,4 +278,53 @@ func (n *Node) nearestVoter() peer.ID {
 		return near[0]
 	}
 	return ""
+}
+
+func (n *Node) startMember() error {
+	ctx, cancel := context.WithCancel(n.ctx)
+	dir, own := n.home.Path(home.FolderFollow), n.home.Identity.Region
+	err := n.member.Open(ctx, member.Config{
+		Open:   func() (member.State, error) { return n.state.openMember(dir) },
+		Remove: func() error { return n.cfg.Env.RemoveStore(dir) },
+		Follow: follow.Config{Host: n.host, Region: own, Peers: n.peers.Region, Voters: n.roster.OtherVoters, OnAdvance: n.onAdvance, OnExecuted: func(*fsm.Seal) {},
+			OpenEntries: n.cfg.Memo.OpenEntries, Metrics: n.registry, Logger: n.log},
+		NewestCertificate: func() attest.NewCertificate { return n.certificates.Newest(own) }, RegionPrefix: n.reads.RegionPrefix})
+	if err != nil {
+		cancel()
+		return err
+	}
+	done := make(chan struct{})
+	n.workers.Go(func() {
+		defer close(done)
+		if err := n.member.Run(ctx); err != nil && ctx.Err() == nil {
+			n.fail(err)
+		}
+	})
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.stopMember = func() error {
+		cancel()
+		<-done
+		return n.member.Close()
+	}
+	return nil
+}
+
+func (n *Node) stopFollowing() error {
+	n.mu.Lock()
+	stop := n.stopMember
+	n.stopMember = nil
+	n.mu.Unlock()
+	if stop == nil {
+		return nil
+	}
+	return stop()
+}
+
+// compareWithRegion compares the ledger of a member that follows another member with the region's.
+func (n *Node) compareWithRegion(ctx context.Context) error {
+	if s, open := n.member.Status(); !open || s.Votes || s.Size == 0 || !n.connected(n.nearestVoter()) {
+		return nil
+	}
+	return n.Read(func(v *fsm.View) error { return n.reads.Confirm(ctx, v) })
 }

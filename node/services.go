@@ -26,17 +26,17 @@ func (n *Node) startServices() (err error) {
 	n.voteCheck = &link.VoteCheck{Others: n.roster.OtherListed, Recoveries: n.recoveries, Ask: n.asker.Status, Name: n.roster.Name, Logger: n.log}
 	n.versions = link.Versions{Self: n.host.ID(), Region: name, Known: n.newestVersion(), Release: n.cfg.Version, State: n.state,
 		Raft: n.versionRaft, Document: n.Document, Regions: n.regionVersions, Name: n.roster.Name, Logger: n.log}
-	status, err := link.ServeStatus(n.host, n.access, link.StatusConfig{Version: n.cfg.Version, StateVersion: n.versions.Known, Region: name, Raft: n.RaftStatus, Read: n.readStale, Wall: n.cfg.Env.Wall,
+	srv, err := link.ServeStatus(n.host, n.access, link.StatusConfig{Version: n.cfg.Version, StateVersion: n.versions.Known, Region: name, Raft: n.RaftStatus, Read: n.readStale, Wall: n.cfg.Env.Wall,
 		Recoveries: n.recoveries, Acknowledged: n.acknowledged, Addresses: func(p peer.ID) []string { return n.peers.Peer(p).Addresses }})
 	if err != nil {
 		return err
 	}
-	n.closers.Add(status.Close)
+	n.closers.Add(srv.Close)
 	n.closers.Add(read.Serve(n.host, n.access, n.readRaft).Close)
 	n.closers.Add(follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
 		Copy: n.copySource, Metrics: n.registry, Logger: n.log}).Close)
 	n.queue = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.roster.OtherVoters, Recorded: n.firstReceipt,
-		Committed: n.metrics.committed, Overloaded: n.metrics.rejected, Traces: n.traces})
+		Committed: n.metrics.Committed, Overloaded: n.metrics.Overloaded, Traces: n.traces})
 	n.closers.Add(n.queue.Close)
 	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.roster.OtherVoters,
 		NearestVoter: n.nearestVoter, CanCatchUp: n.roster.CanCatchUp, Expect: n.member.Expect, OnDiffers: n.member.Rebuild}
@@ -125,7 +125,7 @@ func (n *Node) firstReceipt(digest [32]byte) (fsm.Receipt, error) {
 
 // updateThrottle updates the queue's list of agents that the region limits.
 func (n *Node) updateThrottle() {
-	limited, err := n.limitedAgents()
+	limited, err := n.status.LimitedAgents()
 	if err != nil {
 		n.log.Warn("cannot read the agents that the breaker limits; the state machine still limits them", "error", err)
 		return

@@ -75,7 +75,7 @@ func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
 
 func (s *state) machineConfig() fsm.Config {
 	n := s.node
-	return fsm.Config{Region: n.home.Identity.Region, Own: n.Document(), Observer: n.metrics.newLayerTimer(), Rules: n.cfg.Rules}
+	return fsm.Config{Region: n.home.Identity.Region, Own: n.Document(), Observer: n.metrics.NewLayerTimer(), Rules: n.cfg.Rules}
 }
 
 // setCurrent makes o the current machine and updates the node from it. size is the number of entries in its ledger.
@@ -98,7 +98,7 @@ func (o *sharedMachine) reportDocument() {
 func (o *sharedMachine) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 	start := time.Now()
 	results, err := o.StateMachine.Apply(cmds)
-	o.owner.node.metrics.apply.Observe(time.Since(start).Seconds())
+	o.owner.node.metrics.Apply.Observe(time.Since(start).Seconds())
 	if err == nil {
 		o.reportDocument()
 	}
@@ -138,6 +138,6 @@ func (m sharedMember) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error {
 	}
 	m.shared.reportDocument()
 	n := m.shared.owner.node
-	n.gossip.patterns.ShareEntries(n.ctx, parsed)
+	n.patterns.ShareEntries(n.ctx, parsed)
 	return nil
 }

@@ -202,23 +202,3 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 		t.Error("a voter that never came is not in the status")
 	}
 }
-
-// TestAMemberWhoseInvitationEndedSaysSo: the region refuses the member's connections, and only the member itself can explain this.
-func TestAMemberWhoseInvitationEndedSaysSo(t *testing.T) {
-	fed := testfed.New(1, 1)
-	key := testfed.Key("member")
-	inv, err := p2p.SignInvitation(p2p.Invitation{Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
-		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, testfed.Key("an operator that was removed"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-	err = access.SetDocument(fed.Document)
-	if err != nil {
-		t.Fatal(err)
-	}
-	n := &Node{home: &home.Home{Invitation: inv.Canonical()}, access: access, cfg: Config{Env: OSEnv()}}
-	if why := n.NotReady(); !strings.Contains(why, "is not an operator") || !strings.Contains(why, "federation invite") {
-		t.Errorf("it says %q", why)
-	}
-}

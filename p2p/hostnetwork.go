@@ -57,9 +57,10 @@ func (n hostNetwork) connect(ctx context.Context, target peer.AddrInfo) error {
 	return n.host.Connect(ctx, target)
 }
 
-func (n hostNetwork) connected(p peer.ID) bool {
-	return n.host.Network().Connectedness(p) == network.Connected
-}
+func (n hostNetwork) connected(p peer.ID) bool { return Connected(n.host, p) }
+
+// Connected reports whether a host has a connection to a peer.
+func Connected(h host.Host, p peer.ID) bool { return h.Network().Connectedness(p) == network.Connected }
 
 func (n hostNetwork) exchange(ctx context.Context, p peer.ID, request *joinRequest) (*joinResponse, error) {
 	var response joinResponse

@@ -117,3 +117,11 @@ func observedFirst(h host.Host, p peer.ID, sent []string) []string {
 	}
 	return sorted
 }
+
+// FullAddresses is [OwnAddresses] with /p2p/ID at the end of each.
+func FullAddresses(h host.Host) (list []string) {
+	for _, a := range OwnAddresses(h) {
+		list = append(list, a+"/p2p/"+h.ID().String())
+	}
+	return list
+}

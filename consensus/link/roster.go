@@ -148,16 +148,9 @@ func (ro *Roster) LeaderFirst() []peer.ID {
 	if r == nil {
 		return nil
 	}
-	leader := r.LeaderID()
-	var ids []peer.ID
-	for _, id := range RaftVoters(r.Configuration()) {
-		switch {
-		case id == ro.Self:
-		case id.String() == string(leader):
-			ids = slices.Insert(ids, 0, id)
-		default:
-			ids = append(ids, id)
-		}
+	leader, ids := r.LeaderID(), ro.others(RaftVoters(r.Configuration()))
+	if i := slices.IndexFunc(ids, func(id peer.ID) bool { return id.String() == string(leader) }); i > 0 {
+		return slices.Concat(ids[i:i+1], ids[:i], ids[i+1:])
 	}
 	return ids
 }

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/gossip"
@@ -100,7 +99,7 @@ func (s *Service) Peers() []Peer {
 // peer describes one node. listedIn is the region whose digest lists it, or empty.
 func (s *Service) peer(id peer.ID, listedIn string) Peer {
 	p := Peer{ID: id.String(), Region: s.cfg.Access.RegionOf(id), Role: s.cfg.Access.Role(id).String(),
-		Connected:     s.cfg.Host.Network().Connectedness(id) == network.Connected,
+		Connected:     p2p.Connected(s.cfg.Host, id),
 		LatencyMillis: float64(s.cfg.Host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond), PeerStanding: s.cfg.Gossip.Standing(id)}
 	if p.Region == "" && listedIn != "" {
 		p.Region, p.Role = listedIn, p2p.Member.String()

@@ -1,26 +1,70 @@
-package node
+// Package status reports on a running node: whether it is ready and why not, the status documents of the HTTP API, and the node's metrics.
+//
+// It only reads from the node's parts. Nothing here changes the ledger or decides a vote.
+package status
 
 import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/choose"
+	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/link"
+	"github.com/bizra/bizra/consensus/member"
 	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/gossip"
+	"github.com/bizra/bizra/gossip/members"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 )
+
+// Reporter reads the parts of a node. All exported fields are required. It is safe for concurrent use.
+type Reporter struct {
+	Program     string // its version
+	Started     time.Time
+	Home        *home.Home
+	Host        host.Host
+	HTTPAddress func() string
+	Wall        func() time.Time
+	Failure     func() error // why the node has stopped, or nil
+	CaughtUp    func() bool  // the voter has applied everything that was committed before it started
+	State       fsm.ViewOpener
+	Roster      *link.Roster
+	Member      *member.Member
+	PeerManager *p2p.PeerManager
+	Asker       *link.Asker
+	Versions    *link.Versions
+	Chooser     *choose.Driver
+	Router      *gossip.Router
+	Liveness    *members.Service
+	Voters      func() *link.Voters   // nil on a member
+	Copies      func() *follow.Copies // nil on a member, and if there are no other regions
+	Attest      func() attest.MachineStatus
+	Logger      *slog.Logger
+
+	Alarms       Alarms // may be left empty
+	vitals       probe[vital]
+	reachability probe[client.VoterReach]
+	waits        periodic.WaitLog // owned by the caller of LogWaiting
+	waitsChecked time.Time        // the same
+}
 
 // nodeNames has the voters of the document and of the ledger by peer ID.
 type nodeNames map[string]federation.Voter
@@ -41,8 +85,8 @@ func (d nodeNames) voter(id, suffrage string) client.VoterStatus {
 	return client.VoterStatus{Name: name, NodeKey: key, PeerID: id, Suffrage: suffrage, Addresses: append([]string{}, d[id].Addresses...)}
 }
 
-func (n *Node) breakerCounts() (c client.BreakerCounts, err error) {
-	limited, err := n.limitedAgents()
+func (rp *Reporter) breakerCounts() (c client.BreakerCounts, err error) {
+	limited, err := rp.LimitedAgents()
 	count := make(map[outcome.BreakerState]int)
 	for _, l := range limited {
 		count[l.Breaker]++
@@ -51,44 +95,45 @@ func (n *Node) breakerCounts() (c client.BreakerCounts, err error) {
 }
 
 // Status returns the node's status as it sees it.
-func (n *Node) Status() (*client.Status, error) {
-	doc := n.inForce()
+func (rp *Reporter) Status() (*client.Status, error) {
+	doc := rp.inForce()
 	digest := doc.Digest()
-	key := federation.Key(n.home.NodeKey.Public())
-	s := &client.Status{Program: n.cfg.Version, Federation: doc.Name, Region: n.home.Identity.Region, Node: n.home.Identity.Name,
-		NodeKey: key.String(), PeerID: n.host.ID().String(), Role: client.RoleMember, Addresses: n.Addresses(), HTTP: n.HTTPAddress(),
-		Reason: n.NotReady(), Started: n.started.UTC().Format(time.RFC3339), Voters: []client.VoterStatus{},
-		Document: client.DocumentStatus{Version: doc.Version, Digest: hex.EncodeToString(digest[:]), PolicyHash: doc.Constitution.PolicyHash(), EndedBy: n.chooser.EndedBy()}}
+	key := federation.Key(rp.Home.NodeKey.Public())
+	s := &client.Status{Program: rp.Program, Federation: doc.Name, Region: rp.Home.Identity.Region, Node: rp.Home.Identity.Name,
+		NodeKey: key.String(), PeerID: rp.Host.ID().String(), Role: client.RoleMember, Addresses: p2p.FullAddresses(rp.Host), HTTP: rp.HTTPAddress(),
+		Reason: rp.NotReady(), Started: rp.Started.UTC().Format(time.RFC3339), Voters: []client.VoterStatus{},
+		Document: client.DocumentStatus{Version: doc.Version, Digest: hex.EncodeToString(digest[:]), PolicyHash: doc.Constitution.PolicyHash(), EndedBy: rp.Chooser.EndedBy()}}
 	s.Ready = s.Reason == ""
-	names := nodeNames(n.roster.ByID())
-	if r := n.region.Load(); r != nil {
+	names := nodeNames(rp.Roster.ByID())
+	if r := rp.Roster.Raft(); r != nil {
 		st := r.Status()
-		s.Role, s.Removed = client.RoleVoter, n.roster.Removed(r)
+		s.Role, s.Removed = client.RoleVoter, rp.Roster.Removed(r)
 		leader, _ := names.of(string(st.Leader))
 		s.Raft = client.RaftStatus{State: strings.ToLower(st.Role), Term: st.Term, Leader: leader, LastIndex: st.LastIndex,
 			CommitIndex: st.CommitIndex, AppliedIndex: st.AppliedIndex, Receiving: st.Receiving}
-		s.Voters = n.voterStatus(names, st, s.Removed)
+		s.Voters = rp.voterStatus(names, st, s.Removed)
 		if st.Free != nil {
 			s.Disk = &client.DiskStatus{FreeBytes: st.Free.Bytes, FreeFiles: st.Free.Files, MinBytes: st.DiskFreeMin, Low: st.DiskLow}
 		}
 	} else {
 		s.Raft.State = "none"
-		for _, id := range n.roster.Listed() {
+		for _, id := range rp.Roster.Listed() {
 			s.Voters = append(s.Voters, names.voter(id.String(), client.RoleVoter))
 		}
 	}
-	s.Regions = n.regionStatus()
+	s.Regions = rp.Regions()
 	var err1, err2 error
-	s.StateVersion, err1 = n.versions.Status()
-	s.Breakers, err2 = n.breakerCounts()
-	return s, errors.Join(err1, err2, n.ledgerStatus(&s.Ledger), n.attestationStatus(s))
+	s.StateVersion, err1 = rp.Versions.Status()
+	s.Breakers, err2 = rp.breakerCounts()
+	return s, errors.Join(err1, err2, rp.ledgerStatus(&s.Ledger), rp.attestationStatus(s))
 }
 
 // limitedAgentsMax limits the agents that a node counts and throttles itself.
 const limitedAgentsMax = 10_000
 
-func (n *Node) limitedAgents() (limited []fsm.Limited, err error) {
-	err = n.readIfOpen(func(v *fsm.View) (err error) {
+// LimitedAgents returns the agents whose breaker is not clear.
+func (rp *Reporter) LimitedAgents() (limited []fsm.Limited, err error) {
+	err = rp.readIfOpen(func(v *fsm.View) (err error) {
 		limited, err = v.Limited(limitedAgentsMax)
 		return err
 	})
@@ -97,21 +142,21 @@ func (n *Node) limitedAgents() (limited []fsm.Limited, err error) {
 
 // voterStatus lists the nodes in Raft's configuration, and then the voters that have not joined it yet, so that an operator can
 // replace one that never does. The leader adds why a change is not done.
-func (n *Node) voterStatus(names nodeNames, st region.ReplicaStatus, removed bool) []client.VoterStatus {
+func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, removed bool) []client.VoterStatus {
 	list := []client.VoterStatus{}
 	for _, srv := range st.Servers {
-		if removed && string(srv.ID) == n.host.ID().String() {
+		if removed && string(srv.ID) == rp.Host.ID().String() {
 			continue // this voter may never receive the Raft configuration that removes it
 		}
 		v := names.voter(string(srv.ID), strings.ToLower(srv.Suffrage.String()))
 		v.Leader = srv.ID == st.Leader
 		list = append(list, v)
 	}
-	voters := n.voters.Load()
+	voters := rp.Voters()
 	if voters == nil {
 		return list
 	}
-	for _, id := range n.roster.Listed() {
+	for _, id := range rp.Roster.Listed() {
 		if !slices.ContainsFunc(list, func(v client.VoterStatus) bool { return v.PeerID == id.String() }) {
 			list = append(list, names.voter(id.String(), client.SuffrageAwaited))
 		}
@@ -122,8 +167,8 @@ func (n *Node) voterStatus(names nodeNames, st region.ReplicaStatus, removed boo
 	return list
 }
 
-func (n *Node) ledgerStatus(l *client.LedgerStatus) error {
-	return n.readIfOpen(func(v *fsm.View) error {
+func (rp *Reporter) ledgerStatus(l *client.LedgerStatus) error {
+	return rp.readIfOpen(func(v *fsm.View) error {
 		if seal, err := v.SealAt(v.Seals() - 1); err == nil {
 			l.Seal = sealStatus(seal)
 		}
@@ -137,8 +182,8 @@ func (n *Node) ledgerStatus(l *client.LedgerStatus) error {
 }
 
 // readIfOpen calls fn with the node's state, unless the state is being replaced.
-func (n *Node) readIfOpen(fn func(*fsm.View) error) error {
-	err := n.Read(fn)
+func (rp *Reporter) readIfOpen(fn func(*fsm.View) error) error {
+	err := fsm.WithView(rp.State, fn)
 	if errors.Is(err, fsm.ErrNoState) {
 		return nil
 	}
@@ -146,10 +191,10 @@ func (n *Node) readIfOpen(fn func(*fsm.View) error) error {
 }
 
 // inForce returns the federation document in force in this node's state or, before the first entry, the home's.
-func (n *Node) inForce() *federation.Document {
-	d, err := fsm.Query(n.state, (*fsm.View).Document)
+func (rp *Reporter) inForce() *federation.Document {
+	d, err := fsm.Query(rp.State, (*fsm.View).Document)
 	if err != nil {
-		return n.Document()
+		return rp.Roster.Document()
 	}
 	return d
 }
@@ -186,20 +231,20 @@ func (p *probe[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.ID) 
 }
 
 // Reachability tests the connections between this node and the other voters, in both directions.
-func (b backend) Reachability(ctx context.Context) (*client.Reachability, error) {
-	n, names := b.n, nodeNames(b.n.roster.ByID())
-	voters := n.reachability.run(ctx, n.roster.OtherListed(), func(p peer.ID) client.VoterReach {
+func (rp *Reporter) Reachability(ctx context.Context) *client.Reachability {
+	names := rp.Roster.ByID()
+	voters := rp.reachability.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) client.VoterReach {
 		v := client.VoterReach{PeerID: p.String(), Name: names[p.String()].Name}
 		var outbound sync.WaitGroup
-		outbound.Go(func() { v.To = reachOf(p2p.Reach(ctx, p, n.peers.Peer(p).Addresses)) })
-		r, err := n.asker.Reached(ctx, p)
+		outbound.Go(func() { v.To = reachOf(p2p.Reach(ctx, p, rp.PeerManager.Peer(p).Addresses)) })
+		r, err := rp.Asker.Reached(ctx, p)
 		if v.From = client.Reach(r); err != nil {
 			v.From.Fault = "it could not be asked: " + err.Error()
 		}
 		outbound.Wait()
 		return v
 	})
-	return &client.Reachability{Voters: voters}, ctx.Err()
+	return &client.Reachability{Voters: voters}
 }
 
 func reachOf(address string, err error) client.Reach {
@@ -216,12 +261,12 @@ type vital struct {
 	ahead            time.Duration // how far its clock is ahead
 }
 
-// addVitals adds the status of the other voters to this voter's status.
-func (n *Node) addVitals(ctx context.Context, s *client.Status) {
-	if n.region.Load() == nil {
+// AddVitals adds the status of the other voters to this voter's status.
+func (rp *Reporter) AddVitals(ctx context.Context, s *client.Status) {
+	if rp.Roster.Raft() == nil {
 		return
 	}
-	for _, is := range n.vitals.run(ctx, n.roster.OtherListed(), func(p peer.ID) vital { return n.askVital(ctx, p) }) {
+	for _, is := range rp.vitals.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) vital { return rp.askVital(ctx, p) }) {
 		if i := slices.IndexFunc(s.Voters, func(v client.VoterStatus) bool { return v.PeerID == is.peer.String() }); i >= 0 {
 			v := &s.Voters[i]
 			if v.Silent = is.NodeStatus == nil; !v.Silent {
@@ -232,14 +277,14 @@ func (n *Node) addVitals(ctx context.Context, s *client.Status) {
 }
 
 // askVital returns at once if there is no connection to the voter. Raft connects again as soon as it can.
-func (n *Node) askVital(ctx context.Context, p peer.ID) vital {
-	if !n.connected(p) {
+func (rp *Reporter) askVital(ctx context.Context, p peer.ID) vital {
+	if !p2p.Connected(rp.Host, p) {
 		return vital{peer: p}
 	}
 	ctx, cancel := context.WithTimeout(ctx, vitalsWithin)
 	defer cancel()
-	began, wall := time.Now(), n.cfg.Env.Wall()
-	s, err := n.asker.Status(ctx, p)
+	began, wall := time.Now(), rp.Wall()
+	s, err := rp.Asker.Status(ctx, p)
 	if err != nil {
 		return vital{peer: p}
 	}

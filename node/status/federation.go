@@ -1,9 +1,9 @@
-package node
+package status
 
 import (
 	"cmp"
-	"context"
 	"encoding/hex"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -13,21 +13,19 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/gossip/patterns"
 )
-
-// Information about other regions for the HTTP API.
 
 // alarmsMax limits the stored alarms. The oldest is dropped first.
 const alarmsMax = 256
 
-// alarms stores the alarms that stay true, such as contradicting certificates. The status of attestation has the others.
-type alarms struct {
+// Alarms stores the alarms that stay true, such as contradicting certificates. The status of attestation has the others.
+type Alarms struct {
 	mu   sync.Mutex
 	list []client.AlarmEvent
 }
 
-func (a *alarms) raise(of attest.Alarm) {
+// Raise stores an alarm if it stays true.
+func (a *Alarms) Raise(of attest.Alarm) {
 	if of.Kind != attest.AlarmCertificate && of.Kind != attest.AlarmForked {
 		return
 	}
@@ -39,7 +37,7 @@ func (a *alarms) raise(of attest.Alarm) {
 }
 
 // all returns the stored alarms and those that are true now.
-func (a *alarms) all(st *attest.MachineStatus) []client.AlarmEvent {
+func (a *Alarms) all(st *attest.MachineStatus) []client.AlarmEvent {
 	a.mu.Lock()
 	list := slices.Clone(a.list)
 	a.mu.Unlock()
@@ -61,34 +59,35 @@ func (a *alarms) all(st *attest.MachineStatus) []client.AlarmEvent {
 
 const evidenceText = "it signed two statements that contradict each other: it gets no votes and cannot vote until it has new keys; its earlier certificates stay valid"
 
-func (b backend) Outlook(context.Context) (*client.Outlook, error) {
-	st := b.n.AttestStatus()
-	o := &client.Outlook{Alarms: b.n.alarms.all(&st)}
-	if local := b.n.localStatus(); local != nil {
+// Outlook returns what event streams report besides receipts.
+func (rp *Reporter) Outlook() (*client.Outlook, error) {
+	st := rp.Attest()
+	o := &client.Outlook{Alarms: rp.Alarms.all(&st)}
+	if local := rp.localStatus(); local != nil {
 		o.Local = *local
 	}
 	for i := range st.Regions {
-		if r := &st.Regions[i]; r.Certified > 0 && r.Region != b.n.home.Identity.Region {
+		if r := &st.Regions[i]; r.Certified > 0 && r.Region != rp.Home.Identity.Region {
 			o.Certified = append(o.Certified, client.CertificateEvent{Region: r.Region, Size: r.Certified})
 		}
 	}
-	size, err := fsm.Query(b.n.state, (*fsm.View).CertifiedSize)
+	size, err := fsm.Query(rp.State, (*fsm.View).CertifiedSize)
 	if err != nil {
-		return nil, apiError(err)
+		return nil, err
 	}
 	if size > 0 {
-		o.Certified = append(o.Certified, client.CertificateEvent{Region: b.n.home.Identity.Region, Size: size})
+		o.Certified = append(o.Certified, client.CertificateEvent{Region: rp.Home.Identity.Region, Size: size})
 	}
 	slices.SortFunc(o.Certified, func(x, y client.CertificateEvent) int { return strings.Compare(x.Region, y.Region) })
 	return o, nil
 }
 
 // localStatus reports whether other regions can be reached. It returns nil if there is only one region.
-func (n *Node) localStatus() *client.LocalEvent {
-	if len(n.Document().Regions) < 2 {
+func (rp *Reporter) localStatus() *client.LocalEvent {
+	if len(rp.Roster.Document().Regions) < 2 {
 		return nil
 	}
-	st := n.gossip.router.LocalOnly()
+	st := rp.Router.LocalOnly()
 	return &client.LocalEvent{Local: st.Local, Since: instant(st.Since)}
 }
 
@@ -107,21 +106,21 @@ func instantOf(millis int64) string {
 }
 
 // attestationStatus adds how much of this region's ledger is certified, and the information about other regions.
-func (n *Node) attestationStatus(s *client.Status) error {
+func (rp *Reporter) attestationStatus(s *client.Status) error {
 	slices.SortFunc(s.Regions, func(x, y client.RegionStatus) int { return strings.Compare(x.Region, y.Region) })
-	st := n.AttestStatus()
+	st := rp.Attest()
 	a := &s.Attestation
 	a.Needed = st.NeededEach
-	isVoter := n.region.Load() != nil // members never sign
-	if _, err := n.regionKeys(); isVoter && err != nil {
+	isVoter := rp.Roster.Raft() != nil // members never sign
+	if _, err := rp.Home.RegionKeys(rp.Roster.Document()); isVoter && err != nil {
 		a.Unsigned = err.Error()
-	} else if isVoter && n.home.KeysInAgent(n.Document()) {
+	} else if isVoter && rp.Home.KeysInAgent(rp.Roster.Document()) {
 		a.Unsigned = st.Unsigned // only signing shows whether the SSH agent works
 	}
-	s.Local = n.localStatus()
+	s.Local = rp.localStatus()
 	for i := range st.Regions {
 		r := &st.Regions[i]
-		if r.Region == n.home.Identity.Region {
+		if r.Region == rp.Home.Identity.Region {
 			a.Evidence = r.Evidence
 			continue
 		}
@@ -132,13 +131,13 @@ func (n *Node) attestationStatus(s *client.Status) error {
 		of.Voted, of.Certified, of.Waiting, of.Missing = r.Voted, r.Certified, r.Waiting, r.Missing
 		of.Refuses, of.Refusal, of.Diverged, of.Evidence = r.Refuses, r.Refused, r.Diverged, r.Evidence
 	}
-	for _, heard := range n.LocalStatus().Regions {
-		if _, known := n.Document().Region(heard.Region); known && heard.Region != n.home.Identity.Region {
+	for _, heard := range rp.Router.LocalOnly().Regions {
+		if _, known := rp.Roster.Document().Region(heard.Region); known && heard.Region != rp.Home.Identity.Region {
 			of := regionStatusOf(s, heard.Region)
 			of.Heard, of.Connected = instant(heard.Heard), heard.Connected
 		}
 	}
-	return n.readIfOpen(func(v *fsm.View) error {
+	return rp.readIfOpen(func(v *fsm.View) error {
 		if needs, err := v.NeedsKeys(); err != nil {
 			return err
 		} else if isVoter && needs {
@@ -186,8 +185,9 @@ func regionStatusOf(s *client.Status, name string) *client.RegionStatus {
 	return &s.Regions[at]
 }
 
-func (b backend) Peers(context.Context) (*client.Peers, error) {
-	names := nodeNames(b.n.roster.ByID())
+// Peers lists the peers that the node knows from connections and from gossip.
+func (rp *Reporter) Peers() *client.Peers {
+	names := nodeNames(rp.Roster.ByID())
 	byID := map[string]*client.Peer{}
 	of := func(id string) *client.Peer {
 		if byID[id] == nil {
@@ -197,18 +197,18 @@ func (b backend) Peers(context.Context) (*client.Peers, error) {
 		return byID[id]
 	}
 	list := &client.Peers{Peers: []client.Peer{}, Regions: []client.RegionPeers{}}
-	for _, p := range b.n.peers.Peers() {
+	for _, p := range rp.PeerManager.Peers() {
 		one := of(p.ID)
 		one.Region, one.Role, one.Connected, one.RTTMillis = p.Region, p.Role, p.Connected, p.LatencyMillis
 		one.Addresses = append(one.Addresses, p.Addresses...)
 	}
-	for _, p := range b.n.gossip.members.Peers() {
+	for _, p := range rp.Liveness.Peers() {
 		one := of(p.ID)
 		one.Region, one.Role, one.Connected, one.RTTMillis = p.Region, p.Role, p.Connected, p.LatencyMillis
 		one.State, one.Seen, one.Version, one.Entries = p.State, instantOf(p.SeenMillis), p.Version, p.Entries
 		one.Score, one.Muted, one.Probation, one.Why = p.Score, p.Muted, p.Probation, p.Why
 	}
-	for _, r := range b.n.gossip.members.Regions() {
+	for _, r := range rp.Liveness.Regions() {
 		list.Regions = append(list.Regions, client.RegionPeers{Region: r.Name, Alive: r.Alive, Suspect: r.Suspect, Left: r.Left, Seen: instantOf(r.SeenMillis)})
 	}
 	for _, p := range byID {
@@ -217,33 +217,18 @@ func (b backend) Peers(context.Context) (*client.Peers, error) {
 	slices.SortFunc(list.Peers, func(x, y client.Peer) int {
 		return cmp.Or(cmp.Compare(x.Region, y.Region), cmp.Compare(x.Name, y.Name), cmp.Compare(x.PeerID, y.PeerID))
 	})
-	return list, nil
+	return list
 }
 
-func (b backend) Patterns(_ context.Context, f client.PatternFilter, from, limit int) ([]client.Pattern, error) {
-	return b.n.gossip.patterns.List(patterns.Filter(f), from, limit), nil
-}
-
-func (b backend) Pattern(_ context.Context, digest [32]byte) (*client.PatternRecord, error) {
-	item, env, ok := b.n.gossip.patterns.Get(digest)
-	if !ok {
-		return nil, fsm.ErrNotFound
-	}
-	return &client.PatternRecord{Pattern: item, Proof: env.Canonical()}, nil
-}
-
-func (b backend) Changed() <-chan struct{} { return b.n.feed.Changed() }
-
-// FederationStatus returns this node's knowledge about the next federation document.
-func (b backend) FederationStatus(context.Context) (*client.FederationStatus, error) {
-	n := b.n
-	f, err := n.chooser.Ledgers.Federation()
+// Federation returns this node's knowledge about the next federation document.
+func (rp *Reporter) Federation() (*client.FederationStatus, error) {
+	f, err := rp.Chooser.Ledgers.Federation()
 	if err != nil {
-		return nil, apiError(err)
+		return nil, err
 	}
 	st := &client.FederationStatus{Version: f.Document.Version, Regions: []client.FederationRegion{}, Proposals: []client.Proposal{}}
 	reasons := map[string]string{}
-	for _, r := range n.regionStatus() {
+	for _, r := range rp.Regions() {
 		reasons[r.Region] = r.Reason
 	}
 	for _, listed := range f.Document.Regions {
@@ -263,4 +248,40 @@ func (b backend) FederationStatus(context.Context) (*client.FederationStatus, er
 		st.Proposals = append(st.Proposals, client.Proposal{Version: f.Document.Version + 1, Digest: hex.EncodeToString(p.Digest[:]), Needed: p.Needed, Approved: p.Approved, Waits: p.MissingApprovals, Refused: p.Refused})
 	}
 	return st, nil
+}
+
+// Regions returns the status of the copies of other regions.
+func (rp *Reporter) Regions() []client.RegionStatus {
+	c := rp.Copies()
+	if c == nil {
+		return nil
+	}
+	var list []client.RegionStatus
+	for _, st := range c.Status() {
+		r := client.RegionStatus{Region: st.Region, Following: st.Following || st.Standby && st.Open, Size: st.Size, LagEntries: st.LagEntries, LagMillis: st.LagMillis,
+			AgeMillis: st.Age.Milliseconds(), Refused: st.Refused, Rebuilt: st.Rebuilt}
+		if st.Seal != nil {
+			r.Seal = sealStatus(st.Seal)
+		}
+		if !st.EarlyUntil.IsZero() {
+			r.EarlyUntil = st.EarlyUntil.UTC().Format(time.RFC3339Nano)
+		}
+		if st.Blame != nil {
+			r.Blamed = fmt.Sprintf("%s: %s", st.Blame.Code, st.Blame.Detail)
+		}
+		switch {
+		case st.Paused != "":
+			r.Reason = st.Paused
+		case !st.Open:
+			r.Reason = st.Error
+		case !st.Following:
+			r.Reason = st.LastError
+		}
+		list = append(list, r)
+	}
+	return list
+}
+
+func sealStatus(s *fsm.Seal) *client.SealStatus {
+	return &client.SealStatus{Number: s.Number, Size: s.Size, Root: hex.EncodeToString(s.Root[:]), State: hex.EncodeToString(s.State[:]), Time: outcome.Time(s.TimeMillis)}
 }

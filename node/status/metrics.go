@@ -1,4 +1,4 @@
-package node
+package status
 
 import (
 	"time"
@@ -15,17 +15,17 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// metrics are the node's own metrics. The HTTP API and the follower have others.
-type metrics struct {
+// Metrics are the node's own metrics. The HTTP API and the follower have others.
+type Metrics struct {
 	decided    *prometheus.CounterVec // by reject code; on every voter
 	commit     prometheus.Histogram
-	apply      prometheus.Histogram
+	Apply      prometheus.Histogram
 	layers     []prometheus.Observer // by layer of the state machine
 	batch      prometheus.Histogram
-	refusedRPC prometheus.Counter
+	RefusedRPC prometheus.Counter
 	overloaded prometheus.Counter
-	clockOff   prometheus.Gauge
-	leading    prometheus.Gauge
+	ClockOff   prometheus.Gauge
+	Leading    prometheus.Gauge
 	snapshots  *prometheus.CounterVec
 	persist    prometheus.Histogram
 	seals      prometheus.Counter
@@ -33,24 +33,22 @@ type metrics struct {
 
 const snapshotFailed = "failed"
 
-func newMetrics(n *Node) *metrics {
-	s, buckets := instrument.New(n.registry, "bizra", nil), prometheus.ExponentialBuckets
-	n.raftGauges(s)
-	n.gauges(s)
-	instrument.Register(s, prometheus.Collector(newMarketMetrics(n.marketNow)))
+// NewMetrics registers the metrics that events update. [Reporter.RegisterGauges] adds those that are read on demand.
+func NewMetrics(registry prometheus.Registerer) *Metrics {
+	s, buckets := instrument.New(registry, "bizra", nil), prometheus.ExponentialBuckets
 	instrument.Register(s, prometheus.Collector(ntuTimer{prometheus.NewHistogram(prometheus.HistogramOpts{Name: "bizra_ntu_seconds",
 		Help: "One NTU observation on this processor, measured at each scrape.", Buckets: buckets(0.000000025, 2, 10)})}))
 	layers := instrument.Register(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "bizra_fsm_layer_seconds",
 		Help: "What one proof cost in a layer of the state machine, on every voter.", Buckets: buckets(0.0000002, 4, 11)}, []string{"layer"}))
-	m := &metrics{
+	m := &Metrics{
 		decided:    s.Counters("fsm_proofs_total", "Proofs applied by the state machine, by the name of their code.", "code"),
 		commit:     s.Histogram("raft_commit_seconds", "Time from the proposal of a log entry to its result, on the leader.", buckets(0.0005, 2, 14)),
-		apply:      s.Histogram("fsm_apply_seconds", "One call of the state machine, on every voter: some Raft entries, decided and written.", buckets(0.0001, 2, 15)),
+		Apply:      s.Histogram("fsm_apply_seconds", "One call of the state machine, on every voter: some Raft entries, decided and written.", buckets(0.0001, 2, 15)),
 		batch:      s.Histogram("raft_batch_proofs", "Proofs in one Raft log entry.", buckets(1, 2, 10)),
-		refusedRPC: s.Counter("raft_rpcs_refused_total", "Raft RPCs refused because of who sent them."),
+		RefusedRPC: s.Counter("raft_rpcs_refused_total", "Raft RPCs refused because of who sent them."),
 		overloaded: s.Counter("raft_proofs_overloaded_total", "Proofs refused because the queue was full."),
-		clockOff:   s.Gauge("raft_clock_offset_seconds", "Difference between this leader's clock and the median of its voters' clocks, when it was last too large."),
-		leading:    s.Gauge("raft_leading", "1 while this node leads its region."),
+		ClockOff:   s.Gauge("raft_clock_offset_seconds", "Difference between this leader's clock and the median of its voters' clocks, when it was last too large."),
+		Leading:    s.Gauge("raft_leading", "1 while this node leads its region."),
 		snapshots:  s.Counters("raft_snapshots_total", "Snapshots taken, by result.", "result"),
 		persist:    s.Histogram("raft_snapshot_seconds", "Time to take a snapshot: to sync the state and truncate Raft's log.", buckets(0.001, 2, 15)),
 		seals:      s.Counter("fsm_seals_total", "Seals applied."),
@@ -86,9 +84,12 @@ func (t ntuTimer) measure() {
 	}
 }
 
-func (n *Node) raftGauges(s *instrument.Set) {
+// RegisterGauges registers the metrics that are read on demand. entries returns the size of the ledger.
+func (rp *Reporter) RegisterGauges(registry prometheus.Registerer, raftStatus func() region.ReplicaStatus, entries func() int64) {
+	s := instrument.New(registry, "bizra", nil)
+	instrument.Register(s, prometheus.Collector(newMarketMetrics(rp.State)))
 	gauge := func(name, help string, f func(region.ReplicaStatus) float64) {
-		s.GaugeFunc(name, help, func() float64 { return f(n.RaftStatus()) })
+		s.GaugeFunc(name, help, func() float64 { return f(raftStatus()) })
 	}
 	gauge("raft_term", "Raft term.", func(s region.ReplicaStatus) float64 { return float64(s.Term) })
 	gauge("raft_commit_index", "Raft commit index.", func(s region.ReplicaStatus) float64 { return float64(s.CommitIndex) })
@@ -99,24 +100,21 @@ func (n *Node) raftGauges(s *instrument.Set) {
 		}
 		return time.Since(s.LastContact).Seconds()
 	})
-	s.Flag("disk_low", "1 while the disk is so full that this node accepts no proofs when it leads.", func() bool { return n.RaftStatus().DiskLow })
-}
-
-func (n *Node) gauges(s *instrument.Set) {
-	s.GaugeFunc("ledger_entries", "Entries in this node's ledger.", func() float64 { return float64(n.feed.Size()) })
+	s.Flag("disk_low", "1 while the disk is so full that this node accepts no proofs when it leads.", func() bool { return raftStatus().DiskLow })
+	s.GaugeFunc("ledger_entries", "Entries in this node's ledger.", func() float64 { return float64(entries()) })
 	s.GaugeFuncs("fsm_agents_limited", "Agents whose breaker is not clear, by its state.", "breaker",
 		[]string{outcome.Throttled.String(), outcome.Muted.String(), outcome.Probation.String()}, func(i int) float64 {
-			return measure(n.breakerCounts, func(c client.BreakerCounts) int64 { return int64([]int{c.Throttled, c.Muted, c.Probation}[i]) })()
+			return measure(rp.breakerCounts, func(c client.BreakerCounts) int64 { return int64([]int{c.Throttled, c.Muted, c.Probation}[i]) })()
 		})
-	s.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 { return float64(n.inForce().Version) })
-	version := func(of func(client.StateVersionStatus) int64) func() float64 { return measure(n.versions.Status, of) }
+	s.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 { return float64(rp.inForce().Version) })
+	version := func(of func(client.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
 	s.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v client.StateVersionStatus) int64 { return v.InForce }))
 	s.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.", version(func(v client.StateVersionStatus) int64 { return v.Known }))
 	s.GaugeFunc("fsm_state_version_waits", "Nodes and regions that the next state version waits for, on the leader.",
 		version(func(v client.StateVersionStatus) int64 { return int64(len(v.WaitsFor)) }))
-	s.Flag("node_ready", "1 while the node can serve.", func() bool { return n.NotReady() == "" })
-	s.GaugeFunc("node_peers_connected", "Peers connected.", func() float64 { return float64(len(n.host.Network().Peers())) })
-	free := func() (region.Space, error) { return region.FreeSpace(n.home.Dir) }
+	s.Flag("node_ready", "1 while the node can serve.", func() bool { return rp.NotReady() == "" })
+	s.GaugeFunc("node_peers_connected", "Peers connected.", func() float64 { return float64(len(rp.Host.Network().Peers())) })
+	free := func() (region.Space, error) { return region.FreeSpace(rp.Home.Dir) }
 	s.GaugeFunc("disk_free_bytes", "Bytes free on the file system of the home, -1 if it does not say.",
 		measure(free, func(s region.Space) int64 { return s.Bytes }))
 	s.GaugeFunc("disk_free_files", "Files (inodes) that can still be made on the file system of the home, -1 if it does not say.",
@@ -141,7 +139,10 @@ type layerTimer struct {
 	since time.Duration         // from start to Enter
 }
 
-func (m *metrics) newLayerTimer() *layerTimer { return &layerTimer{costs: m.layers, start: time.Now()} }
+// NewLayerTimer returns the observer for one state machine.
+func (m *Metrics) NewLayerTimer() fsm.Observer {
+	return &layerTimer{costs: m.layers, start: time.Now()}
+}
 
 func (t *layerTimer) Enter(fsm.Layer) { t.since = time.Since(t.start) }
 
@@ -149,7 +150,8 @@ func (t *layerTimer) Leave(l fsm.Layer) {
 	t.costs[l].Observe((time.Since(t.start) - t.since).Seconds())
 }
 
-func (m *metrics) applied(res *fsm.Result) {
+// Applied counts a result of the state machine.
+func (m *Metrics) Applied(res *fsm.Result) {
 	for i := range res.Receipts {
 		m.decided.WithLabelValues(res.Receipts[i].Code.String()).Inc()
 	}
@@ -158,14 +160,17 @@ func (m *metrics) applied(res *fsm.Result) {
 	}
 }
 
-func (m *metrics) committed(proofs int, took time.Duration) {
+// Committed records a Raft entry with proofs.
+func (m *Metrics) Committed(proofs int, took time.Duration) {
 	m.batch.Observe(float64(proofs))
 	m.commit.Observe(took.Seconds())
 }
 
-func (m *metrics) rejected(proofs int) { m.overloaded.Add(float64(proofs)) }
+// Overloaded counts proofs that found the queue full.
+func (m *Metrics) Overloaded(proofs int) { m.overloaded.Add(float64(proofs)) }
 
-func (m *metrics) snapshotTaken(took time.Duration, err error) {
+// SnapshotTaken records an attempt to take a snapshot.
+func (m *Metrics) SnapshotTaken(took time.Duration, err error) {
 	if err != nil {
 		m.snapshots.WithLabelValues(snapshotFailed).Inc()
 		return
@@ -176,7 +181,7 @@ func (m *metrics) snapshotTaken(took time.Duration, err error) {
 
 // marketMetrics exports the region's market. Without a market there are no series.
 type marketMetrics struct {
-	now    func() *fsm.MarketStanding // returns nil without a market
+	state  fsm.ViewOpener
 	gauges []marketGauge
 	units  []unitGauge
 }
@@ -192,12 +197,12 @@ type unitGauge struct {
 	of func(*fsm.MarketStanding, market.Resource) float64
 }
 
-func newMarketMetrics(now func() *fsm.MarketStanding) *marketMetrics {
+func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(prometheus.BuildFQName("bizra", "market", name), help, labels, nil)
 	}
 	credits := func(micro int64) float64 { return float64(micro) / market.Credit }
-	return &marketMetrics{now, []marketGauge{
+	return &marketMetrics{state, []marketGauge{
 		{desc("gini", "Gini coefficient of declared value per holder: after each epoch at most 0.35."), func(s *fsm.MarketStanding) float64 { return s.Gini.Float64() }},
 		{desc("holders", "Owners with a licence."), func(s *fsm.MarketStanding) float64 { return float64(s.Gini.Holders()) }},
 		{desc("declared_credits", "Sum of the prices of all licences."), func(s *fsm.MarketStanding) float64 { return credits(s.Gini.Total()) }},
@@ -222,9 +227,9 @@ func (m *marketMetrics) Describe(ch chan<- *prometheus.Desc) {
 }
 
 func (m *marketMetrics) Collect(ch chan<- prometheus.Metric) {
-	s := m.now()
-	if s == nil {
-		return
+	s, err := fsm.Query(m.state, (*fsm.View).Market)
+	if err != nil || s == nil {
+		return // requests report the error
 	}
 	for _, g := range m.gauges {
 		ch <- prometheus.MustNewConstMetric(g.Desc, prometheus.GaugeValue, g.of(s))
@@ -237,13 +242,4 @@ func (m *marketMetrics) Collect(ch chan<- prometheus.Metric) {
 			ch <- prometheus.MustNewConstMetric(g.Desc, prometheus.GaugeValue, g.of(s, r), r.String())
 		}
 	}
-}
-
-// marketNow returns the state of the market, or nil if there is none.
-func (n *Node) marketNow() *fsm.MarketStanding {
-	s, err := fsm.Query(n.state, (*fsm.View).Market)
-	if err != nil {
-		return nil // requests report this error
-	}
-	return s
 }

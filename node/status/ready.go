@@ -1,0 +1,164 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/link"
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/p2p"
+)
+
+const noLedgerYet = "the ledger has no entries yet"
+
+// NotReady returns the reason why the node cannot serve, or "" if it can.
+func (rp *Reporter) NotReady() string {
+	if err := rp.Failure(); err != nil {
+		return "this node has stopped: " + err.Error()
+	}
+	if r := rp.Roster.Raft(); r != nil {
+		return rp.voterNotReady(r)
+	}
+	s, open := rp.Member.Status()
+	switch {
+	case !open || !s.Following:
+		if err := rp.checkInvitation(); err != nil {
+			return "the region refuses this member: " + err.Error() +
+				". Ask an operator for a new invitation (`bizra federation invite --node-key`), save it as " + home.FileInvitation + " in the node's home and start the node again"
+		}
+		return "this member does not follow a node of its region yet"
+	case rp.ledgerSize() == 0:
+		return noLedgerYet
+	case !s.CaughtUp:
+		return fmt.Sprintf("this member is still applying earlier entries of its region: it has %d of %d", s.Size, s.Size+s.LagEntries)
+	}
+	return ""
+}
+
+func (rp *Reporter) voterNotReady(r *region.Region) string {
+	switch err := r.Failed(); {
+	case err != nil:
+		return "this voter has stopped: " + err.Error()
+	case r.Phase() == region.PhaseFounding:
+		return "the region is not founded yet: not all of its founding voters have started" + rp.missingVoters()
+	case rp.Roster.Removed(r):
+		return link.ErrRemoved.Error()
+	case r.LeaderID() == "":
+		return "the region has no leader as far as this node knows" + cmp.Or(rp.missingVoters(), rp.replacedHint())
+	case r.Status().CommitIndex == 0:
+		// Heartbeats arrive at once, but Raft entries up to 10 s later, because the leader retries less often while a voter is down.
+		return "this voter has not received any entries from the region since it started"
+	case rp.ledgerSize() == 0:
+		return noLedgerYet
+	case !rp.CaughtUp():
+		return fmt.Sprintf("this voter is still applying earlier entries of its region: it has %d", rp.ledgerSize())
+	}
+	return ""
+}
+
+// checkInvitation returns an error if the member's invitation is not valid under the current document.
+func (rp *Reporter) checkInvitation() error {
+	if rp.Home.Invitation == nil {
+		return nil // the document lists the node
+	}
+	inv, err := p2p.ParseInvitation(rp.Home.Invitation)
+	if err != nil {
+		return err
+	}
+	return inv.Verify(rp.Roster.Document(), rp.Wall())
+}
+
+// ledgerSize returns the number of entries in the ledger, or 0 if it cannot be read.
+func (rp *Reporter) ledgerSize() int64 {
+	size, _ := fsm.Query(rp.State, func(v *fsm.View) (int64, error) { return v.Ledger().Size() })
+	return size
+}
+
+const waitCheckEvery = 2 * time.Second
+
+// LogWaiting logs why this node cannot serve if that lasts, when the reason changes, and as a reminder. Only one goroutine may call it.
+func (rp *Reporter) LogWaiting() {
+	now, w := time.Now(), &rp.waits
+	if now.Sub(rp.waitsChecked) < waitCheckEvery {
+		return
+	}
+	rp.waitsChecked = now
+	reason := rp.NotReady()
+	about, _, _ := strings.Cut(reason, missingVotersPrefix) // the text about missing voters changes with every attempt
+	if reason != "" {
+		for _, id := range rp.unreached() {
+			about += string(id)
+		}
+	}
+	switch due, over := w.Update(now, about); {
+	case due:
+		rp.Logger.Warn("this node cannot serve yet", "reason", reason)
+	case over:
+		rp.Logger.Info("this node can serve", "after", now.Sub(w.Began).Round(time.Second))
+	}
+}
+
+// unreached returns the voters of this region without a connection to this node, sorted.
+func (rp *Reporter) unreached() (ids []peer.ID) {
+	ids = slices.DeleteFunc(rp.Roster.OtherVoters(), func(p peer.ID) bool { return p2p.Connected(rp.Host, p) })
+	slices.Sort(ids)
+	return ids
+}
+
+const missingVotersPrefix = "; waiting for "
+
+// missingVoters names the unreached voters with their addresses, or returns "" if there are none.
+func (rp *Reporter) missingVoters() string {
+	ids := rp.unreached()
+	if len(ids) == 0 {
+		return ""
+	}
+	var list []string
+	for _, id := range ids {
+		list = append(list, rp.PeerText(raft.ServerID(id.String())))
+	}
+	slices.Sort(list)
+	return missingVotersPrefix + strings.Join(list, ", ")
+}
+
+// replacedHint suggests why a voter that is connected to all others may have no leader.
+func (rp *Reporter) replacedHint() string {
+	if len(rp.Roster.OtherVoters()) == 0 {
+		return ""
+	}
+	return ". If this lasts, this voter may have been replaced while it was down: `bizra status` on another voter lists the current voters"
+}
+
+// PeerText returns the name of a voter, and its address or why it cannot be reached.
+func (rp *Reporter) PeerText(server raft.ServerID) string {
+	_, name := nodeNames(rp.Roster.ByID()).of(string(server))
+	if name == "" {
+		name = string(server)
+	}
+	id, err := peer.Decode(string(server))
+	if err != nil {
+		return name
+	}
+	return name + " (" + addressText(rp.PeerManager.Peer(id)) + ")"
+}
+
+func addressText(p p2p.PeerStatus) string {
+	switch {
+	case len(p.Addresses) == 0:
+		return "its address is not known here: start it with --join"
+	case p.Connected || p.Reason == "":
+		return "at " + p.Addresses[0]
+	case strings.HasPrefix(p.Reason, "/"): // the reason includes the addresses
+		return p.Reason
+	default:
+		return "at " + p.Addresses[0] + ": " + p.Reason
+	}
+}

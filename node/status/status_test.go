@@ -1,0 +1,62 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/link"
+	"github.com/bizra/bizra/consensus/member"
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/p2p"
+)
+
+func TestAlarms(t *testing.T) {
+	var a Alarms
+	for i := range alarmsMax + 3 {
+		a.Raise(attest.Alarm{Kind: attest.AlarmForked, Region: fmt.Sprint("r", i), Detail: "first"})
+	}
+	a.Raise(attest.Alarm{Kind: attest.AlarmForked, Region: "r9", Detail: "second"})
+	a.Raise(attest.Alarm{Kind: attest.AlarmRefused, Region: "r9"}) // read from the status, while it holds
+	a.Raise(attest.Alarm{Kind: attest.AlarmCertificate, Region: "r9", Detail: "two"})
+	list := a.all(&attest.MachineStatus{Regions: []attest.RegionStatus{
+		{Region: "b", Refuses: "diverged: entry 3"}, {Region: "c", Refused: "time", Diverged: "time: goes back"}, {Region: "d", Evidence: true}, {Region: "e"}}})
+	if len(list) != alarmsMax+4 {
+		t.Fatalf("%d alarms", len(list))
+	}
+	for _, want := range []client.AlarmEvent{{Kind: client.AlarmForked, Region: "r9", Detail: "second"}, {Kind: client.AlarmCertificate, Region: "r9", Detail: "two"},
+		{Kind: client.AlarmRefused, Region: "b", Detail: "diverged: entry 3"}, {Kind: client.AlarmRefuses, Region: "c", Detail: "time"},
+		{Kind: client.AlarmDiverged, Region: "c", Detail: "time: goes back"}, {Kind: client.AlarmEvidence, Region: "d", Detail: evidenceText}} {
+		if !slices.Contains(list, want) {
+			t.Errorf("no %+v", want)
+		}
+	}
+	if slices.ContainsFunc(list, func(e client.AlarmEvent) bool {
+		return e.Region == "r0" || e.Region == "e" || e.Detail == "first" && e.Region == "r9"
+	}) {
+		t.Error("an alarm that is past is kept, or one that is none")
+	}
+}
+
+// TestAMemberWhoseInvitationEndedSaysSo: the region refuses the member's connections, and only the member itself can explain this.
+func TestAMemberWhoseInvitationEndedSaysSo(t *testing.T) {
+	fed := testfed.New(1, 1)
+	key := testfed.Key("member")
+	inv, err := p2p.SignInvitation(p2p.Invitation{Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
+		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, testfed.Key("an operator that was removed"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := &Reporter{Home: &home.Home{Invitation: inv.Canonical()}, Wall: time.Now, Failure: func() error { return nil }, Member: new(member.Member),
+		Roster: &link.Roster{Document: func() *federation.Document { return fed.Document }, Raft: func() *region.Region { return nil }}}
+	if why := n.NotReady(); !strings.Contains(why, "is not an operator") || !strings.Contains(why, "federation invite") {
+		t.Errorf("it says %q", why)
+	}
+}
