@@ -3,8 +3,12 @@ package sim
 import (
 	"bytes"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/bizra/bizra/internal/check"
 )
 
 // TestWatchdog stops virtual time: a goroutine waits for a lock whose holder waits for time. The runtime does not report
@@ -12,31 +16,36 @@ import (
 func TestWatchdog(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
-	var dump []byte
-	expired := make(chan struct{})
-	dog := NewWatchdog(200*time.Millisecond, func(d []byte) {
-		dump = d
-		close(expired)
-		mu.Unlock() // nobody in the bubble would do this
-	})
-	defer dog.Stop()
+	var waiting atomic.Bool
 	var virtual time.Duration
-	if err := Run(func() error {
-		start := time.Now()
-		mu.Lock()
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			waitsForTheLock(&mu)
-		}()
-		<-time.After(time.Hour)
-		<-done
-		virtual = time.Since(start)
-		return nil
-	}); err != nil {
+	ended := make(chan error, 1)
+	go func() {
+		ended <- Run(func() error {
+			start := time.Now()
+			mu.Lock()
+			done := make(chan struct{})
+			go func() {
+				defer close(done)
+				waitsForTheLock(&mu, &waiting)
+			}()
+			<-time.After(time.Hour)
+			<-done
+			virtual = time.Since(start)
+			return nil
+		})
+	}()
+	check.Eventually(t, time.Minute, "a goroutine waits for the lock", waiting.Load)
+	dumps := make(chan []byte, 1)
+	dog := NewWatchdog(200*time.Millisecond, func(d []byte) { dumps <- d })
+	defer dog.Stop()
+	dump := <-dumps
+	if len(ended) > 0 {
+		t.Fatal("virtual time did not stop")
+	}
+	mu.Unlock() // nobody in the bubble would do this
+	if err := <-ended; err != nil {
 		t.Fatal(err)
 	}
-	<-expired
 	if virtual != time.Hour {
 		t.Errorf("%v of virtual time passed", virtual)
 	}
@@ -46,7 +55,8 @@ func TestWatchdog(t *testing.T) {
 }
 
 //go:noinline
-func waitsForTheLock(mu *sync.Mutex) {
+func waitsForTheLock(mu *sync.Mutex, waiting *atomic.Bool) {
+	waiting.Store(true)
 	mu.Lock()
 	mu.Unlock() //nolint:staticcheck,gocritic // the test needs a goroutine that waits for the lock
 }
@@ -54,6 +64,10 @@ func waitsForTheLock(mu *sync.Mutex) {
 // TestWatchdogIsQuiet checks that the watchdog reports nothing while a run makes progress.
 func TestWatchdogIsQuiet(t *testing.T) {
 	t.Parallel()
+	synctest.Test(t, watchdogIsQuiet) // in real time, a stall of the machine would look like one of the run
+}
+
+func watchdogIsQuiet(t *testing.T) {
 	const limit = 300 * time.Millisecond
 	dog := NewWatchdog(limit, func([]byte) { t.Error("it barked") })
 	tick := time.NewTicker(limit / 10)
