@@ -146,7 +146,7 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 	if _, err := c.OpenSession(t.Context(), "s1", signer); err != nil {
 		t.Fatal(err)
 	}
-	x, err := activity.Open(t.Context(), filepath.Join(n.Home(), node.FileActivity))
+	x, err := activity.Open(t.Context(), filepath.Join(n.Home(), home.FileActivity))
 	if err != nil {
 		t.Fatal(err)
 	}
