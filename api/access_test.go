@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/api"
@@ -133,14 +134,16 @@ func TestPagesNeedLogin(t *testing.T) {
 
 // TestTokenRate: a token has its own limit, from any address.
 func TestTokenRate(t *testing.T) {
-	cfg, secrets := withRoles(t)
-	cfg.RequestsPerSecond = 5
-	s, _ := newServer(t, &fake{}, cfg)
-	codes := ""
-	for range 6 {
-		codes += fmt.Sprint(call(s, "GET", "/v1/status", "", "Authorization", "Bearer "+secrets[access.Agent]).Code, " ")
-	}
-	if codes != "200 200 200 200 200 429 " {
-		t.Errorf("six requests with one token: %s", codes)
-	}
+	synctest.Test(t, func(t *testing.T) { // in real time, a stall would refill the limit
+		cfg, secrets := withRoles(t)
+		cfg.RequestsPerSecond = 5
+		s, _ := newServer(t, &fake{}, cfg)
+		codes := ""
+		for range 6 {
+			codes += fmt.Sprint(call(s, "GET", "/v1/status", "", "Authorization", "Bearer "+secrets[access.Agent]).Code, " ")
+		}
+		if codes != "200 200 200 200 200 429 " {
+			t.Errorf("six requests with one token: %s", codes)
+		}
+	})
 }

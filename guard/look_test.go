@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
@@ -107,10 +108,12 @@ func TestLook(t *testing.T) {
 				c.change(dir)
 			}
 			call := guard.Call{Tool: "Bash", Input: map[string]any{"command": c.command}, Dir: dir, Home: "/home/ada"}
-			found := guard.Effects(guard.New(guard.Config{Look: true}).Examine(call))
-			if got := slices.Contains(found, c.effect); got != c.want {
-				t.Errorf("%s: found %v; %v among them: %v, want %v", c.command, found, c.effect, got, c.want)
-			}
+			synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time for looking
+				found := guard.Effects(guard.New(guard.Config{Look: true}).Examine(call))
+				if got := slices.Contains(found, c.effect); got != c.want {
+					t.Errorf("%s: found %v; %v among them: %v, want %v", c.command, found, c.effect, got, c.want)
+				}
+			})
 		})
 	}
 }

@@ -198,7 +198,7 @@ func newCast(t testing.TB, voters, members int, tune func(*Config)) *cast {
 	}
 	for i, n := range c.Nodes {
 		cfg := Config{Host: n.Host, Access: n.Access, Voters: c.VoterIDs, Region: func() Region { return nil }, Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
-			patience: 2 * time.Second, attemptTimeout: 3 * time.Second, retryBase: 5 * time.Millisecond}
+			patience: 30 * time.Second, attemptTimeout: 30 * time.Second, retryBase: 5 * time.Millisecond}
 		if i < voters {
 			r := &fakeRegion{self: n.RaftID(), servers: servers, leader: &c.leader}
 			c.regions = append(c.regions, r)

@@ -256,14 +256,14 @@ func TestSubmitGivesUp(t *testing.T) {
 				c := newCast(t, 3, 0, func(cfg *Config) { cfg.patience = 150 * time.Millisecond })
 				c.lead(0)
 				c.regions[0].on(test.propose)
-				start := time.Now()
+				watch := check.StartStopwatch(t)
 				_, err := c.queues[from].Submit(t.Context(), c.proofs(1))
 				check.ErrorIs(t, err, test.want)
 				mustNotBe(t, err, test.not)
 				if test.want == region.ErrUnknownOutcome { //nolint:errorlint // identifies the row of the table
 					mustNotBe(t, err, region.ErrNotCommitted)
 				}
-				if took := time.Since(start); took > 2*time.Second {
+				if took := watch.Elapsed(); took > 2*time.Second {
 					t.Errorf("gave up after %v", took)
 				}
 			})
@@ -284,10 +284,10 @@ func TestSubmitEndsWithItsContext(t *testing.T) {
 	c := newCast(t, 1, 0, func(cfg *Config) { cfg.patience = time.Minute })
 	ctx, cancel := context.WithTimeoutCause(t.Context(), 20*time.Millisecond, errors.New("the caller went away"))
 	defer cancel()
-	start := time.Now()
+	watch := check.StartStopwatch(t)
 	_, err := c.queues[0].Submit(ctx, c.proofs(1))
 	check.ErrorIs(t, err, region.ErrNotCommitted, context.Cause(ctx))
-	if took := time.Since(start); took > 5*time.Second {
+	if took := watch.Elapsed(); took > 5*time.Second {
 		t.Errorf("ended after %v", took)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -55,7 +56,7 @@ func TestTextsTravel(t *testing.T) {
 
 // TestTextsThatAreNotStored checks that the error is not region.ErrNotCommitted if a proof was committed but its text was not stored.
 func TestTextsThatAreNotStored(t *testing.T) {
-	c := newCast(t, 1, 0, nil)
+	c := newCast(t, 1, 0, func(cfg *Config) { cfg.patience = 150 * time.Millisecond })
 	c.lead(0)
 	c.regions[0].keep = func(int) error { return region.ErrNotCommitted }
 	_, err := c.queues[0].Submit(t.Context(), [][]byte{c.withText(t, detached.Text{Text: "a good reason"})})

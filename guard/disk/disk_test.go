@@ -5,62 +5,67 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/bizra/bizra/guard/disk"
 )
 
 func TestResolve(t *testing.T) {
-	dir, err := filepath.EvalSymlinks(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll(dir+"/real/deep", 0o755); err != nil {
-		t.Fatal(err)
-	}
-	for name, target := range map[string]string{"link": "real", "up": "real/deep/..", "loop": "loop", "far": dir + "/real/deep"} {
-		if err := os.Symlink(target, filepath.Join(dir, name)); err != nil {
+	synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time for a call
+		dir, err := filepath.EvalSymlinks(t.TempDir())
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	for path, want := range map[string]string{
-		"/real/a":  "/real/a",
-		"/link":    "/link", // deleting it keeps its target
-		"/link/.":  "/real",
-		"/link/a":  "/real/a",
-		"/up/a":    "/real/a",
-		"/far/a/b": "/real/deep/a/b",
-		"/none/a":  "/none/a",
-		"/loop/a":  "",
-	} {
-		got, ok := disk.New(dir).Resolve(dir + path)
-		if ok != (want != "") || ok && got != dir+want {
-			t.Errorf("%s: got %s, %v; want %s", path, strings.TrimPrefix(got, dir), ok, want)
+		if err := os.MkdirAll(dir+"/real/deep", 0o755); err != nil {
+			t.Fatal(err)
 		}
-	}
+		for name, target := range map[string]string{"link": "real", "up": "real/deep/..", "loop": "loop", "far": dir + "/real/deep"} {
+			if err := os.Symlink(target, filepath.Join(dir, name)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for path, want := range map[string]string{
+			"/real/a":  "/real/a",
+			"/link":    "/link", // deleting it keeps its target
+			"/link/.":  "/real",
+			"/link/a":  "/real/a",
+			"/up/a":    "/real/a",
+			"/far/a/b": "/real/deep/a/b",
+			"/none/a":  "/none/a",
+			"/loop/a":  "",
+		} {
+			got, ok := disk.New(dir).Resolve(dir + path)
+			if ok != (want != "") || ok && got != dir+want {
+				t.Errorf("%s: got %s, %v; want %s", path, strings.TrimPrefix(got, dir), ok, want)
+			}
+		}
+	})
 }
 
 func TestRead(t *testing.T) {
-	dir := t.TempDir()
-	for name, size := range map[string]int{"small": 10, "large": 1 << 20} {
-		if err := os.WriteFile(filepath.Join(dir, name), make([]byte, size), 0o600); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time for a call
+		dir := t.TempDir()
+		for name, size := range map[string]int{"small": 10, "large": 1 << 20} {
+			if err := os.WriteFile(filepath.Join(dir, name), make([]byte, size), 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	d := disk.New(dir)
-	if text, ok := d.Read(dir + "/small"); !ok || len(text) != 10 {
-		t.Errorf("a small file: got %d bytes, %v", len(text), ok)
-	}
-	for _, name := range []string{"/large", "/none", "/", "/small/a"} {
-		if _, ok := d.Read(dir + name); ok {
-			t.Errorf("%s was read", name)
+		d := disk.New(dir)
+		if text, ok := d.Read(dir + "/small"); !ok || len(text) != 10 {
+			t.Errorf("a small file: got %d bytes, %v", len(text), ok)
 		}
-	}
-	for range 1000 {
-		d.IsDir(dir)
-	}
-	if _, ok := d.Read(dir + "/small"); ok {
-		t.Error("a file was read after all looks were used up")
-	}
+		for _, name := range []string{"/large", "/none", "/", "/small/a"} {
+			if _, ok := d.Read(dir + name); ok {
+				t.Errorf("%s was read", name)
+			}
+		}
+		for range 1000 {
+			d.IsDir(dir)
+		}
+		if _, ok := d.Read(dir + "/small"); ok {
+			t.Error("a file was read after all looks were used up")
+		}
+	})
 }
 
 func TestNoProject(t *testing.T) {

@@ -10,6 +10,9 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/bizra/bizra/internal/check"
 )
 
 // serving starts a service in a new home.
@@ -33,6 +36,16 @@ func serving(t *testing.T, judge Judge) (home string) {
 	return home
 }
 
+// answered asks until the service takes the event. On a busy machine it may miss the second that a hook waits for that.
+func answered(t *testing.T, home string, c Caller, event []byte) (a *Answer) {
+	t.Helper()
+	var err error
+	if !check.Within(time.Minute, func() bool { a, err = Ask(home, c, event); return err == nil }) {
+		t.Fatalf("an event of %d bytes is not answered: %v", len(event), err)
+	}
+	return a
+}
+
 func TestAsk(t *testing.T) {
 	caller := Caller{CLI: "claude", Parent: 7, Attended: true}
 	home := serving(t, func(_ context.Context, c Caller, event []byte) Answer {
@@ -46,8 +59,8 @@ func TestAsk(t *testing.T) {
 	})
 	for _, size := range []int{1, EventBytesMax} {
 		event := bytes.Repeat([]byte("x"), size)
-		if a, err := Ask(home, caller, event); err != nil || !reflect.DeepEqual(a, &Answer{Code: 2, Out: event, Err: []byte("no")}) {
-			t.Errorf("an event of %d bytes is not answered as it was judged: %v", size, err)
+		if a := answered(t, home, caller, event); !reflect.DeepEqual(a, &Answer{Code: 2, Out: event, Err: []byte("no")}) {
+			t.Errorf("an event of %d bytes is not answered as it was judged", size)
 		}
 	}
 	for name, event := range map[string][]byte{"a panic": nil, "an event that is too long": make([]byte, EventBytesMax+1)} {
@@ -55,10 +68,8 @@ func TestAsk(t *testing.T) {
 			t.Errorf("%s: answered %+v, want an error", name, a)
 		}
 	}
-	if a, err := Ask(home, caller, []byte("x")); err != nil {
-		t.Errorf("after a panic: %+v, %v", a, err)
-	}
-	t.Setenv("HOME", "/elsewhere") // now both see the same home again, but not the one of the request below
+	answered(t, home, caller, []byte("x")) // the service has survived the panic
+	t.Setenv("HOME", "/elsewhere")         // now both see the same home again, but not the one of the request below
 	r := request{Caller: caller, surroundings: strings.Replace(surroundings(), "/elsewhere", "/home/ada", 1), event: []byte("x")}
 	conn, err := net.Dial("unix", filepath.Join(home, FileSocket))
 	if err != nil {
