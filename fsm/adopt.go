@@ -318,7 +318,7 @@ func (e *Entry) namesDocument() bool {
 
 // NeedsDocument returns the digest of the document or lock report that is needed to re-execute the entry, if one is.
 func (e *Entry) NeedsDocument() (digest [32]byte, ok bool) {
-	if e.Kind == EntryDocument && (e.Outcome.Step.Step == StepCommit || e.Outcome.Step.Step == StepReport) {
+	if e.Kind == EntryDocument && e.Outcome.Step.Step == StepReport {
 		return e.Outcome.Step.Report, true
 	}
 	if e.namesDocument() {

@@ -22,7 +22,7 @@ const (
 	StepCommit      = "commit" // a quorum has prepared the document: the region binds itself to it
 	StepSignCommit  = "sign-commit"
 	StepAdopt       = "adopt"  // a quorum has committed to the document: it is in force from the next entry on
-	StepReport      = "report" // a region that was offline when the others committed reports the checkpoints that it is bound to
+	StepReport      = "report" // the region has adopted the document, and publishes its locks on checkpoints
 )
 
 // preparedMax is the number of votes that are kept, so that other regions see whether a quorum prepared a document.
@@ -46,8 +46,7 @@ type DocumentStep struct {
 	// Endorsements has the region's own signature in the steps that sign. In a commit, or if Seen is set, it has the
 	// signatures of a quorum that prepared the document. In an adoption, it has those of a quorum that committed to it.
 	Endorsements []federation.Endorsement
-	// Report is the digest of the region's lock report in a commit and a report, and zero in other steps. See
-	// [View.LockReport].
+	// Report is the digest of the region's lock report in [StepReport], and zero in other steps. See [View.LockReport].
 	Report [32]byte
 }
 
@@ -177,15 +176,13 @@ type documentCommand struct {
 	_        struct{} `cbor:",toarray"`
 	Step     DocumentStep
 	Document []byte // canonical form, for [StepAdopt]
-	Leaver   LockReport
 }
 
 // EncodeDocumentStep returns the command by which a region takes a step towards the next federation document. The
 // command has no effect if the step does not follow from those before. document is the canonical form of the document
-// for [StepAdopt], else nil. If a region's ledger ends with that document, leaver is its lock report, which nobody can
-// read later. It is empty if it is unknown.
-func EncodeDocumentStep(stampMillis int64, s *DocumentStep, document []byte, leaver LockReport) []byte {
-	return mustEncode(command{Kind: kindDocument, StampMillis: stampMillis, Payload: mustMarshal(documentCommand{Step: *s, Document: document, Leaver: leaver})})
+// for [StepAdopt], else nil.
+func EncodeDocumentStep(stampMillis int64, s *DocumentStep, document []byte) []byte {
+	return mustEncode(command{Kind: kindDocument, StampMillis: stampMillis, Payload: mustMarshal(documentCommand{Step: *s, Document: document})})
 }
 
 // stepDocument applies the command of [EncodeDocumentStep].
@@ -194,15 +191,18 @@ func (m *Machine) stepDocument(payload []byte) error {
 	if err := m.enc.dec.Unmarshal(payload, &c); err != nil {
 		return fmt.Errorf("%w: decode a step towards the next federation document: %w", ErrStop, err)
 	}
-	if c.Step.Step == StepAdopt {
+	switch c.Step.Step {
+	case StepAdopt:
 		m.attached = c.Document
 		defer func() { m.attached = nil }()
+	case StepCommit:
+		// A region first finishes the last handover of locks, so that its next report is complete. Re-execution cannot check
+		// this, because locks are not in the ledger.
+		if taken, err := m.locksTaken(); err != nil || !taken {
+			return err
+		}
 	}
-	err := m.takeDocumentStep(&c.Step, m.head.at(m.clock).log)
-	if err != nil || c.Step.Step != StepAdopt || c.Leaver.Version != m.head.Document {
-		return err
-	}
-	return saveVersioned(m.enc, m.txn, leaverKey(), &c.Leaver)
+	return m.takeDocumentStep(&c.Step, m.head.at(m.clock).log)
 }
 
 // takeDocumentStep appends the entry of a step, if it follows from the steps before.
@@ -213,7 +213,7 @@ func (m *Machine) takeDocumentStep(s *DocumentStep, t int64) error {
 	case StepAdopt:
 		take = m.adoptDecided
 	case StepReport:
-		due, take = m.head.Document, m.reportLate
+		due, take = m.head.Document, m.report
 	}
 	if m.doc == nil || len(m.doc.Regions) == 1 || s.Version != due {
 		return nil
@@ -251,8 +251,8 @@ func (m *Machine) adoptDecided(s *DocumentStep, t int64) (taken bool, err error)
 	return true, m.putInForce(t)
 }
 
-// reportLate records a lock report, unless the region made one when it committed to the document in force.
-func (m *Machine) reportLate(s *DocumentStep, _ int64) (taken bool, err error) {
+// report records the region's lock report, once under each document, and adds its digest to the step.
+func (m *Machine) report(s *DocumentStep, _ int64) (taken bool, err error) {
 	var last reportRecord
 	if _, err := load(m.enc, m.txn, stateKeyOf(stateReport, ""), &last); err != nil || last.Version >= s.Version {
 		return false, err
@@ -260,17 +260,12 @@ func (m *Machine) reportLate(s *DocumentStep, _ int64) (taken bool, err error) {
 	if needs, err := m.needsKeys(); err != nil || needs {
 		return false, err
 	}
-	return true, m.report(s)
-}
-
-// report adds the digest of the region's lock report to a step. If the entry is re-executed, the report came with it.
-func (m *Machine) report(s *DocumentStep) (err error) {
-	if m.attached != nil {
+	if m.attached != nil { // the entry is re-executed, and the report came with it
 		s.Report, err = m.storeReport(s.Version, m.attached)
 	} else {
 		s.Report, err = m.reportLocks(s.Version)
 	}
-	return err
+	return true, err
 }
 
 // voteForDocument records a vote or its signature.
@@ -281,16 +276,6 @@ func (m *Machine) voteForDocument(s *DocumentStep, _ int64) (taken bool, err err
 	c, err := m.choice()
 	if err != nil || !m.applyStep(c, s) {
 		return false, err
-	}
-	if s.Step == StepCommit {
-		if m.attached == nil { // the report must include the checkpoints that the region took over
-			if taken, err := m.locksTaken(); err != nil || !taken {
-				return false, err
-			}
-		}
-		if err := m.report(s); err != nil {
-			return false, err
-		}
 	}
 	return true, save(m.enc, m.txn, stateKeyOf(stateChoice, ""), c)
 }
@@ -430,7 +415,7 @@ func (s *DocumentStep) members(m *pci.Members) {
 	m.Hex("digest", s.Digest[:])
 	pci.List(m, "endorsements", &s.Endorsements, federation.RegionsMax, (*federation.Endorsement).Members)
 	report := "" // of steps without one
-	if s.Step == StepCommit || s.Step == StepReport {
+	if s.Step == StepReport {
 		report = hexOf(s.Report[:])
 	}
 	if m.Text("report", &report, 64); report != "" && !pci.DecodeHex(s.Report[:], report) {

@@ -71,7 +71,7 @@ func TestStepsTowardsADocument(t *testing.T) {
 		{"the adoption again", fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 3, Digest: second, Endorsements: committed(3, second, "a", "b", "c")}, false},
 	} {
 		size := r.size()
-		r.apply(fsm.EncodeDocumentStep(r.now, &c.step, other.Document.Canonical(), fsm.LockReport{}))
+		r.apply(fsm.EncodeDocumentStep(r.now, &c.step, other.Document.Canonical()))
 		if taken := r.size() > size; taken != c.taken {
 			t.Fatalf("%s: taken: %v, want %v", c.what, taken, c.taken)
 		}

@@ -19,8 +19,8 @@ import (
 // share an honest region, so its lock keeps their certificates consistent. That argument fails when the federation's members change,
 // because the regions with the lock may leave. So locks are handed over at each change, as in the view change of PBFT:
 //
-//  1. When a region commits to the next document, it publishes its locks in a [LockReport].
-//  2. After the adoption, each region takes over the locks in a quorum of reports ([EncodeTakeLocks]). Only then may it vote again.
+//  1. When a region has adopted the next document, it publishes its locks in a [LockReport].
+//  2. Each region takes over the locks in a quorum of reports ([EncodeTakeLocks]). Only then may it vote again.
 //  3. Its next vote for an origin must extend every lock that it took over.
 //
 // An origin is the region whose ledger a checkpoint describes. Package consensus/choose selects the locks for step 2, and
@@ -34,11 +34,9 @@ const (
 	LocksReportedMax = LocksTakenMax + 1
 )
 
-// LockReport has the locks that a region held when it committed to a document. A region that did not commit, for example because it
-// was offline, makes its report after it has adopted the document.
+// LockReport has the locks that a region held after it adopted a document. They cover all its votes under earlier documents.
 type LockReport struct {
-	_       struct{} `cbor:",toarray"`
-	Version int64    // of that document; 0 if there is no report
+	Version int64 // of that document; 0 if there is no report
 	// Complete is false if the region missed the previous handover. It may then lack older locks of other regions.
 	Complete bool
 	Notes    [][]byte // the locks, as signed checkpoints
@@ -58,8 +56,7 @@ type reportRecord struct {
 	Digest  [32]byte
 }
 
-// The keys of [View.LeaverReport] and [View.PendingOrigins]. They use names that no region can have.
-func leaverKey() []byte  { return takenKey("!") }
+// pendingKey is the key of [View.PendingOrigins]. It uses a name that no region can have.
 func pendingKey() []byte { return takenKey("?") }
 
 // reportLocks stores a report of this region's locks, and returns its digest.
@@ -123,7 +120,7 @@ func (v *View) LockReport() (report LockReport, err error) {
 }
 
 // parseReport refuses a report that is longer than an honest one can be. Re-execution cannot check a report, so a lying region can
-// publish any text. The report of a region that leaves becomes a part of a Raft command, which must stay within the decoder's limits.
+// publish any text.
 func parseReport(version int64, text []byte) (LockReport, error) {
 	var parsed struct {
 		Checkpoints, Pending []string
@@ -139,24 +136,7 @@ func parseReport(version int64, text []byte) (LockReport, error) {
 	for _, note := range parsed.Checkpoints {
 		report.Notes = append(report.Notes, []byte(note))
 	}
-	size := 0
-	for _, s := range slices.Concat(parsed.Checkpoints, parsed.Pending) {
-		size += len(s)
-	}
-	if size > reportBytesMax {
-		return LockReport{}, fmt.Errorf("its checkpoints and names have %d bytes, at most %d", size, reportBytesMax)
-	}
 	return report, nil
-}
-
-// reportBytesMax limits the checkpoints and names in a report. It allows 64 bytes for a name.
-const reportBytesMax = federation.RegionsMax * (LocksReportedMax*checkpoint.NoteBytesMax + 64)
-
-// LeaverReport returns the report of the region that left the federation last. A region saves it when it adopts the document,
-// because it then deletes its copy of that ledger. The report is empty if it had not arrived by then.
-func (v *View) LeaverReport() (report LockReport, err error) {
-	_, err = loadVersioned(v.enc, v.snap, leaverKey(), &report)
-	return report, err
 }
 
 // locksCommand is the payload of kindLocks.

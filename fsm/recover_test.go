@@ -112,7 +112,7 @@ func (r *rig) decided(next *testfed.Federation) (adopted bool) {
 	r.t.Helper()
 	v := federation.Vote{Version: next.Document.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
 	step := fsm.DocumentStep{Step: fsm.StepAdopt, Version: v.Version, Round: 1, Digest: v.Digest, Endorsements: endorse(r.fed, v, "b", "c", "d")}
-	r.apply(fsm.EncodeDocumentStep(r.now, &step, next.Document.Canonical(), fsm.LockReport{}))
+	r.apply(fsm.EncodeDocumentStep(r.now, &step, next.Document.Canonical()))
 	if adopted = r.m.InForce().Digest() == v.Digest; adopted {
 		r.fed = next
 	}
@@ -163,7 +163,7 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	needsKeys(true)
 	vote(fsm.RefusedKeys)
 	size := r.size()
-	r.apply(fsm.EncodeDocumentStep(r.now, &fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1, Digest: [32]byte{1}}, nil, fsm.LockReport{}))
+	r.apply(fsm.EncodeDocumentStep(r.now, &fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1, Digest: [32]byte{1}}, nil))
 	if r.size() != size {
 		t.Error("the region voted for a document")
 	}

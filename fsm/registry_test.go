@@ -193,7 +193,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(fsm.EncodeRaise(start, fsm.StateVersion+1, "1.0.0"))
 	next := fed.Next(testfed.Stricter)
 	f.Add(fsm.EncodeAdopt(start, fed.Operator("a", start).Sign(fsm.ActionFederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))
-	f.Add(fsm.EncodeDocumentStep(start, &fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1}, nil, fsm.LockReport{}))
+	f.Add(fsm.EncodeDocumentStep(start, &fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1}, nil))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r := newRig(t, fed)
 		if _, err := r.m.Apply([]fsm.Command{{Index: 2, Term: 1, Data: data}}); err != nil && !errors.Is(err, fsm.ErrStop) {

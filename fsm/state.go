@@ -32,7 +32,7 @@ const (
 	keyAttest      = 'A' // number of certified seals
 	keyCertificate = 'C' // ‖ number of a seal: its certificate
 	keyLock        = 'V' // ‖ region: the checkpoints that this region voted for
-	keyTaken       = 'O' // see takenKey, leaverKey, pendingKey and locksTakenUnder
+	keyTaken       = 'O' // see takenKey, pendingKey and locksTakenUnder
 	keyEvidence    = 'Q' // ‖ region: evidence that it signed contradicting checkpoints
 )
 

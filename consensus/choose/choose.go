@@ -4,8 +4,8 @@
 // round, a region prepares one document. When it sees a quorum of prepares, it commits to that document and is locked on it. A quorum of
 // commits decides. Votes are entries of the region's ledger, so the others learn of them by following it.
 //
-// [Federation.Step] is a pure function that picks the next step. A wrong pick only costs time, because package fsm enforces the
-// rules. [Driver] runs it on the leader. After each change, it also takes over the other regions' locks on checkpoints.
+// [Federation.AdoptStep] and [Federation.VoteStep] are pure functions that pick the next step. A wrong pick only costs time, because package
+// fsm enforces the rules. [Driver] runs them on the leader. After each change, it also takes over the other regions' locks on checkpoints.
 package choose
 
 import (
@@ -35,56 +35,53 @@ type Federation struct {
 	TimedOut bool
 }
 
-// Step returns the step that the region can take now, or nil. A step that signs still needs the region's signature; see [Federation.Sign].
-//
-// Each vote takes two steps. The first records it, and the second adds the signature. So the region signs only what its Raft has committed.
-func (f *Federation) Step() *fsm.DocumentStep {
-	own := f.Choices[f.Region]
-	step := func(name string, round int64, digest [32]byte, list []federation.Endorsement) *fsm.DocumentStep {
-		return &fsm.DocumentStep{Step: name, Version: f.Document.Version + 1, Round: round, Digest: digest, Endorsements: list}
-	}
-	// Adopt a document that is decided.
+// AdoptStep returns the step that adopts the next document, or nil if this node knows of no decision.
+func (f *Federation) AdoptStep() *fsm.DocumentStep {
 	if d := f.Decided; d != nil {
-		return step(fsm.StepAdopt, d.Round, d.Digest, d.Endorsements)
+		return f.newStep(fsm.StepAdopt, d.Round, d.Digest, d.Endorsements)
 	}
 	if q := f.newestQuorum(func(c *fsm.Choice) []fsm.Ballot { return []fsm.Ballot{c.Committed} }); q.round > 0 {
-		return step(fsm.StepAdopt, q.round, q.digest, q.signatures)
+		return f.newStep(fsm.StepAdopt, q.round, q.digest, q.signatures)
 	}
+	return nil
+}
+
+// VoteStep returns the region's next step in the vote, or nil if it must wait. A step that signs still needs the region's signature;
+// see [Federation.Sign].
+//
+// Each vote takes two steps. The first records it, and the second adds the signature. So the region signs only what its Raft has committed.
+func (f *Federation) VoteStep() *fsm.DocumentStep {
+	own := f.Choices[f.Region]
 	// Sign a vote that is recorded.
 	if b := own.Committed; b.Round > 0 && len(b.Signature) == 0 {
-		return step(fsm.StepSignCommit, b.Round, b.Digest, nil)
+		return f.newStep(fsm.StepSignCommit, b.Round, b.Digest, nil)
 	}
 	if n := len(own.Prepared); n > 0 && len(own.Prepared[n-1].Signature) == 0 {
-		return step(fsm.StepSignPrepare, own.Prepared[n-1].Round, own.Prepared[n-1].Digest, nil)
+		return f.newStep(fsm.StepSignPrepare, own.Prepared[n-1].Round, own.Prepared[n-1].Digest, nil)
 	}
-	if s := f.commitStep(); s != nil {
-		return s
+	// Commit to the document that a quorum prepared last, unless the region has voted in a later round.
+	prepared := f.newestPrepareQuorum()
+	if prepared.round >= own.Round() && prepared.round > own.Committed.Round {
+		return f.newStep(fsm.StepCommit, prepared.round, prepared.digest, prepared.signatures)
 	}
 	// Prepare a document in a new round.
 	round := f.currentRound()
 	if round <= own.Round() {
 		return nil
 	}
-	prepared := f.newestPrepareQuorum()
 	digest, ok := f.documentToPrepare(&prepared)
 	if !ok {
 		return nil
 	}
-	s := step(fsm.StepPrepare, round, digest, nil)
+	s := f.newStep(fsm.StepPrepare, round, digest, nil)
 	if own.Committed.Round > 0 && own.Committed.Digest != digest { // only a newer quorum releases the lock
 		s.Seen, s.Endorsements = prepared.round, prepared.signatures
 	}
 	return s
 }
 
-// commitStep returns the step that commits to the document that a quorum prepared last, or nil.
-// A region that has voted in a later round cannot commit.
-func (f *Federation) commitStep() *fsm.DocumentStep {
-	own, prepared := f.Choices[f.Region], f.newestPrepareQuorum()
-	if prepared.round < max(1, own.Round()) || prepared.round <= own.Committed.Round {
-		return nil
-	}
-	return &fsm.DocumentStep{Step: fsm.StepCommit, Version: f.Document.Version + 1, Round: prepared.round, Digest: prepared.digest, Endorsements: prepared.signatures}
+func (f *Federation) newStep(name string, round int64, digest [32]byte, list []federation.Endorsement) *fsm.DocumentStep {
+	return &fsm.DocumentStep{Step: name, Version: f.Document.Version + 1, Round: round, Digest: digest, Endorsements: list}
 }
 
 // Sign adds the region's signature to a step that signs. It calls cosignKey only for such a step, because a region without its keys can still adopt

@@ -1,6 +1,7 @@
 package choose_test
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -152,7 +153,7 @@ func (w *world) step(name string, late, stale bool) {
 			f.Choices[liar] = w.lie(liar)
 		}
 	}
-	s := f.Step()
+	s := cmp.Or(f.AdoptStep(), f.VoteStep())
 	if s == nil {
 		return
 	}
@@ -162,7 +163,7 @@ func (w *world) step(name string, late, stale bool) {
 		document = w.text(s.Digest)
 	}
 	size := r.Machine.Size()
-	r.Apply(fsm.EncodeDocumentStep(r.Now, s, document, fsm.LockReport{}))
+	r.Apply(fsm.EncodeDocumentStep(r.Now, s, document))
 	if r.Machine.Size() == size {
 		w.t.Fatalf("region %s: the state machine refuses %+v", name, s)
 	}
@@ -250,7 +251,7 @@ func TestUnpopularProposalsAreNotRead(t *testing.T) {
 	names, read := testfed.RegionNames(4), 0
 	f := &choose.Federation{Region: names[0], Document: fed.Document, Choices: map[string]*fsm.Choice{names[0]: {}, names[1]: c},
 		Text: func([32]byte) []byte { read++; return nil }}
-	if s := f.Step(); s != nil || read > 0 {
+	if s := f.VoteStep(); s != nil || read > 0 {
 		t.Errorf("16 documents that one region proposed lead to the step %+v, and %d were read", s, read)
 	}
 	if list := f.Proposals(); len(list) != 16 || len(list[0].MissingApprovals) != 3 {
@@ -278,7 +279,7 @@ func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 					f.Choices[name].Approvals = []fsm.DocumentApproval{{Operator: fed.Operators[name].Public(), Digest: next.Digest()}}
 				}
 			}
-			if s := f.Step(); (s == nil) != (differs != nil) {
+			if s := f.VoteStep(); (s == nil) != (differs != nil) {
 				t.Errorf("%d of 4 approve, and the comparison says %v: the step is %+v", approved, differs, s)
 			}
 			if p := f.Proposals()[0]; (p.Refused != "") != (differs != nil) {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/bizra/bizra/consensus/choose"
 	"github.com/bizra/bizra/fsm"
@@ -34,12 +35,12 @@ type leader struct {
 
 func (*leader) IsLeader() bool { return true }
 
-func (l *leader) StepDocument(s *fsm.DocumentStep, document []byte, leaver fsm.LockReport) error {
-	if l.adoptsUpTo > 0 && s.Version > l.adoptsUpTo {
+func (l *leader) StepDocument(s *fsm.DocumentStep, document []byte) error {
+	if l.adoptsUpTo > 0 && s.Step == fsm.StepAdopt && s.Version > l.adoptsUpTo {
 		return errors.New("leadership lost")
 	}
 	l.commands++
-	l.Apply(fsm.EncodeDocumentStep(l.Now, s, document, leaver))
+	l.Apply(fsm.EncodeDocumentStep(l.Now, s, document))
 	return nil
 }
 
@@ -130,38 +131,63 @@ func (c *cluster) adopt(next *testfed.Federation) {
 
 func TestDriversRemoveARegion(t *testing.T) {
 	c := newCluster(t, 5)
-	c.change(func(d *federation.Document) { d.Regions = d.Regions[:4] })
+	c.change(removeFifth)
 	if by, other := c.regions["e"].driver.EndedBy(), c.regions["a"].driver.EndedBy(); by != 2 || other != 0 {
 		t.Errorf("the removed region was ended by version %d and another one by %d, want 2 and 0", by, other)
 	}
 }
 
-// TestLiarWithholdsItsReportWhileARegionLeaves: the liar d signs its commit outside its ledger, so it never reports. It shows the decision
-// before the honest region e has committed to its own removal. Without the report of e, the others would never vote again.
+func removeFifth(d *federation.Document) { d.Regions = d.Regions[:4] }
+
+// TestLiarWithholdsItsReportWhileARegionLeaves: the liar d shows the decision, but never reports. The honest region e is slow, and
+// nobody follows its ledger once it is removed. The three honest regions that stay must manage alone.
 func TestLiarWithholdsItsReportWhileARegionLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
 		liar, leaver := c.regions["d"], c.regions["e"]
-		next := c.approve(func(d *federation.Document) { d.Regions = d.Regions[:4] })
+		next := c.approve(removeFifth)
 		for range 2 { // it prepares and signs
 			liar.driver.Poll(t.Context(), liar)
 		}
 		liar.offline, leaver.offline = true, true
 		c.settle()
-		adopt := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
-		for _, name := range []string{"a", "b", "c", "d"} {
-			signature, err := c.fed.Cosign[name].Sign(c.fed.Document.VoteText(federation.Vote{Version: 2, Round: 1, Commit: true, Digest: adopt.Digest}))
-			if err != nil {
-				t.Fatal(err)
-			}
-			adopt.Endorsements = append(adopt.Endorsements, federation.Endorsement{Region: name, Signature: signature})
-		}
-		liar.Apply(fsm.EncodeDocumentStep(liar.Now, adopt, next.Document.Canonical(), fsm.LockReport{}))
+		c.showDecision(liar, next)
 		c.settle()
-		leaver.offline = false
-		leaver.driver.Poll(t.Context(), leaver)
+		time.Sleep(time.Hour) // no timeout may matter
 		c.adopt(next)
+		c.mustVote("a", testfed.Fork(40, 40, ""), 19)
+		c.changeThreshold(0.96)
 	})
+}
+
+// TestLiarShowsTheDecisionOnlyToTheLeaver: a region cannot adopt its own removal, so the others cannot learn of the decision from it.
+// They need its signed commit.
+func TestLiarShowsTheDecisionOnlyToTheLeaver(t *testing.T) {
+	c := newCluster(t, 5)
+	liar, leaver := c.regions["d"], c.regions["e"]
+	next := c.approve(removeFifth)
+	for range 2 { // it prepares and signs
+		liar.driver.Poll(t.Context(), liar)
+	}
+	liar.offline, leaver.offline = true, true
+	c.settle()
+	c.showDecision(liar, next)
+	for _, name := range []string{"a", "b", "c"} {
+		c.noCopy[[2]string{name, "d"}] = true
+	}
+	leaver.offline = false
+	leaver.driver.Poll(t.Context(), leaver)
+	c.adopt(next)
+}
+
+// showDecision makes the liar d adopt version 2 with the commits of a, b and c, and one of its own that is not in its ledger.
+func (c *cluster) showDecision(liar *leader, next *testfed.Federation) {
+	adopt := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
+	text := c.fed.Document.VoteText(federation.Vote{Version: 2, Round: 1, Commit: true, Digest: adopt.Digest})
+	for _, name := range []string{"a", "b", "c", "d"} {
+		adopt.Endorsements = append(adopt.Endorsements, federation.Endorsement{Region: name, Signature: testfed.Sign(c.fed.Cosign[name], text)})
+	}
+	liar.Apply(fsm.EncodeDocumentStep(liar.Now, adopt, next.Document.Canonical()))
 }
 
 // TestUnreadableStateIsNotAMissingDocument: the HTTP API answers 404 for [fsm.ErrNotFound], and a client would stop asking.

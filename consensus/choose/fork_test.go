@@ -73,6 +73,33 @@ func TestForkBeforeAChange(t *testing.T) {
 	}
 }
 
+// TestVoteAfterTheCommitIsHandedOver: a region votes under the old document until it adopts the new one. The liar b gets such votes from c, d
+// and e, which certify its ledger. Then e leaves, and region a must take over the lock without it.
+func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
+	c := newCluster(t, 5)
+	certified, other := testfed.Fork(40, 40, ""), testfed.Fork(40, 5, "'")
+	next := c.approve(removeFifth)
+	for _, l := range c.regions {
+		l.adoptsUpTo = 1
+	}
+	c.settle()
+	for _, name := range []string{"c", "d", "e"} {
+		if choice, err := c.regions[name].View().Choice(); err != nil || len(choice.Committed.Signature) == 0 {
+			t.Fatalf("region %s has not signed a commit: %v", name, err)
+		}
+		c.mustVote(name, certified, 19)
+	}
+	for _, l := range c.regions {
+		l.adoptsUpTo = 0
+	}
+	c.noCopy[[2]string{"a", "d"}] = true // so a has no more reports than it needs
+	c.adopt(next)
+	if refusal := c.vote("a", other, 30); refusal != fsm.RefusedTaken {
+		t.Errorf("region a votes for a ledger that contradicts a certificate: refusal %q, want %q", refusal, fsm.RefusedTaken)
+	}
+	c.mustVote("a", certified, 30)
+}
+
 // TestHonestOriginIsPendingOnlyWhileTheCopyLags: the regions voted for many different checkpoints of an honest origin, and
 // region a has no copy of its ledger.
 func TestHonestOriginIsPendingOnlyWhileTheCopyLags(t *testing.T) {

@@ -12,57 +12,84 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// After each change of the document, a region takes over the locks in a quorum of reports; fsm/locks.go says why. This file selects
-// them. Safety depends on the selection, because the state machine cannot read the other regions' reports.
+// The handover of locks is this protocol's view change; fsm/locks.go says why it is needed. After a region has adopted a document, it
+//
+//  1. publishes its locks in a report, like PBFT's VIEW-CHANGE message;
+//  2. waits for a quorum of reports, and takes over their locks. There is no primary, so each region computes its own NEW-VIEW.
+//
+// Step 2 can succeed for some origins and not for others. Those stay pending, and the step is repeated for them.
+// Safety depends on this file, because the state machine cannot read the other regions' reports.
 
-// takeLocks takes the next step of the handover, if one is left. taken is true if the region may vote on a further document. It may
-// do so while origins are pending. Otherwise an origin that forked could block its own removal.
-func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document) (taken bool, err error) {
-	l := d.Ledgers
-	var needsKeys bool
-	var origins []string // on which this region must still take over locks
+// progress says how far a region is with the handover to the document in force.
+type progress struct {
+	needsKeys bool     // the region takes no part until a document gives it new keys
+	taken     bool     // it has done step 2 at least once
+	pending   []string // origins whose locks it has not taken over; all other regions until taken is true
+}
+
+func (l Ledgers) readProgress(doc *federation.Document) (p progress, err error) {
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		var err1, err2, err3 error
-		taken, err1 = v.LocksTaken()
-		needsKeys, err2 = v.NeedsKeys()
-		origins, err3 = v.PendingOrigins()
+		p.needsKeys, err1 = v.NeedsKeys()
+		p.taken, err2 = v.LocksTaken()
+		p.pending, err3 = v.PendingOrigins()
 		return errors.Join(err1, err2, err3)
 	})
-	switch {
-	case err != nil || needsKeys:
+	if !p.taken {
+		p.pending = slices.DeleteFunc(doc.RegionNames(), func(name string) bool { return name == l.Region })
+	}
+	return p, err
+}
+
+// handOver takes the next step of the handover to doc, if one is left. mayVote says whether the region may vote on a further
+// document, and is valid even with an error. Pending origins do not prevent that, or an origin that forked could block its own removal.
+func (d *Driver) handOver(ctx context.Context, raft Raft, doc *federation.Document) (mayVote bool, err error) {
+	p, err := d.Ledgers.readProgress(doc)
+	if err != nil || p.needsKeys {
 		return false, err
-	case taken && len(origins) == 0:
-		return true, nil
-	case l.beganTogether(doc):
-		_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, nil))
-		return taken, err
-	case !taken:
-		origins = slices.DeleteFunc(doc.RegionNames(), func(name string) bool { return name == l.Region })
+	}
+	if len(p.pending) > 0 {
+		err = d.takeLocks(ctx, raft, doc, p)
+	}
+	return p.taken, err
+}
+
+// takeLocks proposes the region's report if it has none yet. Otherwise it takes over the locks on the pending origins, as far as it can.
+func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, p progress) error {
+	l := d.Ledgers
+	if l.beganTogether(doc) {
+		_, err := raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, nil))
+		return err
 	}
 	before, err := l.previous(doc)
 	if err != nil {
-		return taken, fmt.Errorf("the version before: %w", err)
+		return fmt.Errorf("read the previous document: %w", err)
 	}
-	if own, err := query(l, l.Region, (*fsm.View).LockReport); err != nil {
-		return taken, err
-	} else if own.Version < doc.Version && before.SameLedger(doc, l.Region) && len(before.Regions) > 1 {
-		// This region did not commit to the document, so it has not reported yet. Others may need its report for their quorum.
-		return taken, raft.StepDocument(&fsm.DocumentStep{Step: fsm.StepReport, Version: doc.Version}, nil, fsm.LockReport{})
-	}
-	h, err := l.readHandover(before, doc)
+	h := newHandover(before, doc)
+
+	// 1. Report.
+	own, err := query(l, l.Region, (*fsm.View).LockReport)
 	if err != nil {
-		return taken, err
+		return err
 	}
-	notes, pending := l.selectLocks(h, origins)
-	if taken && len(pending) == len(origins) {
-		return true, nil // no progress, so no command
+	if own.Version < doc.Version && slices.Contains(h.reporters, l.Region) {
+		return raft.StepDocument(&fsm.DocumentStep{Step: fsm.StepReport, Version: doc.Version}, nil)
 	}
-	if len(pending) > 0 {
+
+	// 2. Take over.
+	if err := l.readReports(h); err != nil {
+		return err
+	}
+	notes, stillPending := l.selectLocks(h, p.pending)
+	if p.taken && len(stillPending) == len(p.pending) {
+		return nil // the command would change nothing
+	}
+	if len(stillPending) > 0 {
 		d.Log.Warn("this region does not vote for some regions until its copies of their ledgers contain the checkpoints that others voted for; "+
-			"if this lasts, such a region has signed two ledgers and must be readmitted", "regions", pending)
+			"if this lasts, such a region has signed two ledgers and must be readmitted", "regions", stillPending)
 	}
-	_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, notes, pending...))
-	return taken, err
+	_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, notes, stillPending...))
+	return err
 }
 
 // previous returns the version of the document before doc.
@@ -83,9 +110,10 @@ func (l Ledgers) beganTogether(doc *federation.Document) bool {
 	})
 }
 
-// handover has the reports of the regions of the previous document, as far as this node knows them.
+// handover has the reports for the change from before to doc, as far as this node knows them.
 type handover struct {
 	before, doc *federation.Document
+	reporters   []string // the regions whose reports count
 	reports     []report
 }
 
@@ -94,19 +122,23 @@ type report struct {
 	notes map[string][][]byte // by origin; their signatures are not verified yet
 }
 
-// readHandover reads the reports. It fails if there are too few.
-func (l Ledgers) readHandover(before, doc *federation.Document) (*handover, error) {
-	h := &handover{before: before, doc: doc}
-	leaver, err := query(l, l.Region, (*fsm.View).LeaverReport)
-	if err != nil {
-		return nil, err
+// newHandover returns a handover without reports. The reporters are the regions that are in both documents with the same ledger.
+// A region that leaves is not among them, because nobody follows its ledger any more.
+func newHandover(before, doc *federation.Document) *handover {
+	stay := slices.DeleteFunc(before.RegionNames(), func(name string) bool { return !before.SameLedger(doc, name) })
+	if len(stay) == 1 {
+		// The previous document had at most two regions, so it tolerated no liar. The one ledger that continues has not forked.
+		stay = nil
 	}
-	h.add(leaver)
-	for _, name := range before.RegionNames() {
-		if !before.SameLedger(doc, name) {
-			continue
+	return &handover{before: before, doc: doc, reporters: stay}
+}
+
+// readReports adds the reports that this node has to h. It fails if there are too few.
+func (l Ledgers) readReports(h *handover) error {
+	for _, name := range h.reporters {
+		if r, err := query(l, name, (*fsm.View).LockReport); err == nil { // otherwise the region counts as silent
+			h.add(r)
 		}
-		_ = l.Read(name, h.addFrom) // after an error, the region counts as silent
 	}
 	complete := 0
 	for i := range h.reports {
@@ -115,29 +147,15 @@ func (l Ledgers) readHandover(before, doc *federation.Document) (*handover, erro
 		}
 	}
 	if !h.enough(len(h.reports), complete) {
-		return nil, fmt.Errorf("this node has the reports of %d of %d regions, and %d of them are complete", len(h.reports), len(before.Regions), complete)
+		return fmt.Errorf("this node has the reports of %d of %d regions, and %d of them are complete", len(h.reports), len(h.reporters), complete)
 	}
-	return h, nil
+	return nil
 }
 
-// addFrom adds the report from a region's state. It skips a region that has adopted a later document than h.doc, because that
-// region's report may be useless for this handover. It may have deleted its locks on an origin that has left, or have locks under a
-// log key that h.doc lacks. Skipping does no harm: this region adopts the later document next.
-func (h *handover) addFrom(v *fsm.View) error {
-	inForce, err := v.Document()
-	if err != nil || inForce.Version > h.doc.Version {
-		return err
-	}
-	r, err := v.LockReport()
-	if err == nil {
-		h.add(r)
-	}
-	return err
-}
-
-// add adds a report, unless it is from an earlier handover.
+// add adds a report if it is for this handover. An earlier report lacks the newest votes. A later one may lack the locks on an
+// origin that has left since. Skipping it does no harm, because this region adopts the later document next.
 func (h *handover) add(r fsm.LockReport) {
-	if r.Version < h.doc.Version {
+	if r.Version != h.doc.Version {
 		return
 	}
 	notes := map[string][][]byte{}
@@ -150,15 +168,14 @@ func (h *handover) add(r fsm.LockReport) {
 	h.reports = append(h.reports, report{r, notes})
 }
 
-// enough returns true if there is a quorum of reports, and f+1 of them are complete. In a handover to version v, that covers
-// every certificate:
+// enough returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those of the document with
+// fewer regions, so the honest regions that stay can always reach them. In a handover to version v, that covers every certificate:
 //
-//   - A certificate of v-1 needs no handover, because the quorums of v-1 and v share an honest region.
-//   - For a certificate of v-2, the quorum of reports includes an honest region that voted for it.
+//   - For a certificate of v-1, the quorum includes an honest region that voted for it, and reported afterwards.
 //   - For an older one, one of the f+1 complete reports is honest, and has a lock that extends it.
 func (h *handover) enough(reports, complete int) bool {
-	n := len(h.before.Regions)
-	return n == 1 || reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
+	n := min(len(h.before.Regions), len(h.doc.Regions))
+	return len(h.reporters) == 0 || reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
 }
 
 // selectLocks returns the locks to take over on the given origins, and the origins that stay pending.

@@ -1,6 +1,7 @@
 package choose
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -28,8 +29,8 @@ func copyOf(fork byte, size int64) func(*checkpoint.Checkpoint) bool {
 	return func(c *checkpoint.Checkpoint) bool { return c.Root[0] == fork && c.Size <= size }
 }
 
-func newHandover(fed *testfed.Federation, reports ...fsm.LockReport) *handover {
-	h := &handover{before: fed.Document, doc: fed.Next(testfed.Stricter).Document}
+func handoverWith(fed *testfed.Federation, reports ...fsm.LockReport) *handover {
+	h := newHandover(fed.Document, fed.Next(testfed.Stricter).Document)
 	for _, r := range reports {
 		r.Version = h.doc.Version
 		h.add(r)
@@ -68,7 +69,7 @@ func TestLocksOnAnOrigin(t *testing.T) {
 		{"a liar calls the origin pending", 9, []fsm.LockReport{pending(locks()), locks(7), locks(9)}, []int64{9}},
 		{"only one report has the older locks", 9, []fsm.LockReport{pending(locks(8)), pending(locks(7)), locks(9)}, nil},
 	} {
-		notes, ok := newHandover(fed, c.reports...).locksOn("b", copyOf(1, c.copied))
+		notes, ok := handoverWith(fed, c.reports...).locksOn("b", copyOf(1, c.copied))
 		if ok != (c.want != nil) || !slices.EqualFunc(notes, locks(c.want...).Notes, slices.Equal) {
 			t.Errorf("%s: finished: %v, with the locks %s; want the sizes %d", c.name, ok, notes, c.want)
 		}
@@ -94,7 +95,7 @@ func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
 			}
 		}
 		known := rapid.Permutation(reports).Draw(rt, "order")[:rapid.IntRange(7, regions).Draw(rt, "known")]
-		notes, ok := newHandover(fed, known...).locksOn("b", copyOf(rapid.ByteRange(1, 2).Draw(rt, "fork"), rapid.Int64Range(0, 8).Draw(rt, "copied")))
+		notes, ok := handoverWith(fed, known...).locksOn("b", copyOf(rapid.ByteRange(1, 2).Draw(rt, "fork"), rapid.Int64Range(0, 8).Draw(rt, "copied")))
 		covered := slices.ContainsFunc(notes, func(note []byte) bool {
 			c, err := fsm.UnverifiedCheckpoint(note)
 			return err == nil && c.Root[0] == 1 && c.Size >= certified
@@ -106,6 +107,44 @@ func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
 	t.Logf("finished %d times, pending %d times", outcomes[true], outcomes[false])
 	if outcomes[true] == 0 {
 		t.Error("the handover never finished, so nothing was checked")
+	}
+}
+
+// TestQuorumOfReports checks the numbers in the proof for every size of federation and every kind of change: the honest regions
+// that stay are enough, and any reports that are enough include an honest voter of each certificate.
+func TestQuorumOfReports(t *testing.T) {
+	document := func(n int) *federation.Document {
+		d := &federation.Document{Regions: make([]federation.Region, n)}
+		for i := range d.Regions {
+			d.Regions[i].Name = fmt.Sprintf("r%03d", i)
+		}
+		return d
+	}
+	for n := 3; n <= federation.RegionsMax; n++ {
+		f, replaced := federation.FaultsTolerated(n), document(n)
+		replaced.Regions[0].Generation = 2
+		for _, c := range []struct {
+			name        string
+			next        *federation.Document
+			stay, liars int // liars is the most among the regions that stay
+		}{
+			{"all stay", document(n), n, f},
+			{"one joins", document(n + 1), n, f},
+			{"one leaves", document(n - 1), n - 1, federation.FaultsTolerated(n - 1)},
+			{"a faulty one is replaced", replaced, n - 1, max(0, f-1)},
+		} {
+			h := newHandover(document(n), c.next)
+			honestCommits := federation.DecisionQuorum(n) - c.liars - (n - c.stay) // their reports are complete
+			if !h.enough(c.stay-c.liars, honestCommits) {
+				t.Errorf("%d regions, %s: the reports of the honest regions that stay are not enough", n, c.name)
+			}
+			if withoutVote := n - federation.Quorum(n); h.enough(withoutVote+c.liars, n) {
+				t.Errorf("%d regions, %s: the reports of the liars and of those that did not vote are enough", n, c.name)
+			}
+			if h.enough(n, c.liars) {
+				t.Errorf("%d regions, %s: it is enough that the liars call their reports complete", n, c.name)
+			}
+		}
 	}
 }
 

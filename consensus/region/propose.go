@@ -207,8 +207,8 @@ func (r *Region) RaiseVersion(version int64, program string) error {
 }
 
 // StepDocument commits the region's next step towards the next federation document; see [fsm.EncodeDocumentStep].
-func (r *Region) StepDocument(s *fsm.DocumentStep, document []byte, leaver fsm.LockReport) error {
-	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeDocumentStep(stamp, s, document, leaver) })
+func (r *Region) StepDocument(s *fsm.DocumentStep, document []byte) error {
+	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeDocumentStep(stamp, s, document) })
 }
 
 func (r *Region) commitStamped(encode func(stampMillis int64) []byte) error {
