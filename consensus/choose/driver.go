@@ -39,15 +39,21 @@ type Driver struct {
 	roundSince time.Time // when this node first saw that round
 	lastStep   string    // the step that this node committed last
 	endedBy    atomic.Int64
+	pending    atomic.Int64
 }
 
 // EndedBy returns the version of the document that removed or replaced this region, or 0. Any goroutine may call it.
 func (d *Driver) EndedBy() int64 { return d.endedBy.Load() }
 
+// Pending returns the number of regions that get no votes because the handover of locks is not finished for them. It is 0
+// unless this node led at the last poll. Any goroutine may call it.
+func (d *Driver) Pending() int64 { return d.pending.Load() }
+
 // Poll takes the region's next step, if there is one and this node leads. It returns the delay until the next call.
 // Calls must not overlap.
 func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 	if !raft.IsLeader() || len(d.Ledgers.Document().Regions) < 2 {
+		d.pending.Store(0)
 		return IdleInterval
 	}
 	f, err := d.Ledgers.Federation()

@@ -116,10 +116,16 @@ func TestHonestOriginIsPendingOnlyWhileTheCopyLags(t *testing.T) {
 			t.Fatalf("without a copy, region a votes for region b: refusal %q, want %q", refusal, fsm.RefusedLocks)
 		}
 		c.mustVote("c", b.View().Ledger(), b.Machine.Size())
+		if got := c.regions["a"].driver.Pending(); got != 1 {
+			t.Errorf("without a copy, region a counts %d pending origins, want 1", got)
+		}
 	}
 	clear(c.noCopy)
 	c.settle()
 	c.mustVote("a", b.View().Ledger(), b.Machine.Size())
+	if got := c.regions["a"].driver.Pending(); got != 0 {
+		t.Errorf("with a copy, region a counts %d pending origins, want 0", got)
+	}
 }
 
 // TestReportsFromLaterDocuments: region a was offline while the others removed region b and deleted their locks on it. While a catches

@@ -45,8 +45,12 @@ func (l Ledgers) readProgress(doc *federation.Document) (p progress, err error) 
 // document, and is valid even with an error. Pending origins do not prevent that, or an origin that forked could block its own removal.
 func (d *Driver) handOver(ctx context.Context, raft Raft, doc *federation.Document) (mayVote bool, err error) {
 	p, err := d.Ledgers.readProgress(doc)
-	if err != nil || p.needsKeys {
+	if err != nil {
 		return false, err
+	}
+	d.pending.Store(int64(len(p.pending)))
+	if p.needsKeys {
+		return false, nil
 	}
 	if len(p.pending) > 0 {
 		err = d.takeLocks(ctx, raft, doc, p)

@@ -78,6 +78,15 @@ groups:
           summary: "Regions {{ $labels.region }} and {{ $labels.of }} disagree about an entry, so one does not sign for the other."
           runbook_url: https://github.com/bizra/bizra/blob/main/docs/federation.md#certificates-do-not-arrive
 
+      - alert: BizraRegionPending
+        # Only the leader counts them. Looking back bridges a change of leader.
+        expr: max by (region) (max_over_time(bizra_federation_regions_pending[1m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Since the federation document changed, region {{ $labels.region }} has not voted for {{ $value }} of the other regions."
+          runbook_url: https://github.com/bizra/bizra/blob/main/docs/operations.md#a-region-is-pending
+
       - alert: BizraDiskFillsUp
         expr: |
           bizra_disk_free_bytes >= 0

@@ -145,6 +145,21 @@ tests:
           - {labels: '{alertname="BizraRefused", region="eu", of="us"}', value: 1}
           - {labels: '{alertname="BizraRefused", region="us", of="eu"}', value: 1}
 
+  - name: a region stays pending while the leader changes, and a short handover does not count
+    interval: 30s
+    input_series:
+      - {series: 'bizra_federation_regions_pending{region="eu", instance="eu-1"}', values: '1x9 0x50'}
+      - {series: 'bizra_federation_regions_pending{region="eu", instance="eu-2"}', values: '0x10 1x49'}
+      - {series: 'bizra_federation_regions_pending{region="us", instance="us-1"}', values: '3x2 0x57'}
+    promql_expr_test:
+      - expr: group by (alertname, region, instance, of) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+      - expr: group by (alertname, region, instance, of) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="BizraRegionPending", region="eu"}', value: 1}
+
   - name: a copy is paused for lack of room, and another because its region is in evidence
     interval: 1m
     input_series:

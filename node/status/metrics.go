@@ -107,6 +107,8 @@ func (rp *Reporter) RegisterGauges(registry prometheus.Registerer, raftStatus fu
 			return measure(rp.breakerCounts, func(c client.BreakerCounts) int64 { return int64([]int{c.Throttled, c.Muted, c.Probation}[i]) })()
 		})
 	s.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 { return float64(rp.inForce().Version) })
+	s.GaugeFunc("federation_regions_pending", "Regions that get no votes until this region has taken over the locks on them, on the leader.",
+		func() float64 { return float64(rp.Chooser.Pending()) })
 	version := func(of func(client.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
 	s.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v client.StateVersionStatus) int64 { return v.InForce }))
 	s.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.", version(func(v client.StateVersionStatus) int64 { return v.Known }))
