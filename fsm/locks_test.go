@@ -76,6 +76,26 @@ func TestNoLockIsDroppedForTheLimit(t *testing.T) {
 	r.checked()
 }
 
+// TestCommitWaitsForTheHandover: the next handover relies on complete reports from the regions that committed.
+func TestCommitWaitsForTheHandover(t *testing.T) {
+	r := newRig(t, testfed.New(4, 1, testfed.Later(2)))
+	vote := federation.Vote{Version: 3, Round: 1, Digest: [32]byte{1}}
+	commits := func() bool {
+		size := r.size()
+		r.apply(fsm.EncodeDocumentStep(r.now, &fsm.DocumentStep{Step: fsm.StepCommit, Version: 3, Round: 1, Digest: vote.Digest,
+			Endorsements: endorse(r.fed, vote, "b", "c", "d")}, nil))
+		return r.size() > size
+	}
+	if commits() {
+		t.Error("the region commits before it has taken over the locks")
+	}
+	r.attest(fsm.EncodeTakeLocks(2, nil, "b"), "")
+	if !commits() {
+		t.Error("the region does not commit while an origin is pending")
+	}
+	r.checked() // re-execution accepts the commit, although it knows nothing of the handover
+}
+
 // TestNewKeysKeepTheLedger: a region that got new keys is still bound by what it signed before. Its former key signs nothing new, and nobody who
 // stole it can accuse the region.
 func TestNewKeysKeepTheLedger(t *testing.T) {
