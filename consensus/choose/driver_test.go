@@ -153,7 +153,7 @@ func TestLiarWithholdsItsReportWhileARegionLeaves(t *testing.T) {
 		c.settle()
 		c.showDecision(liar, next)
 		c.settle()
-		time.Sleep(time.Hour) // no timeout may matter
+		<-time.After(time.Hour) // in virtual time: the result must not depend on a timeout
 		c.adopt(next)
 		c.mustVote("a", testfed.Fork(40, 40, ""), 19)
 		c.changeThreshold(0.96)
