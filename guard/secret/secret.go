@@ -86,17 +86,52 @@ type prefix struct {
 	least      int
 }
 
-// keyForms says at which bytes a credential can begin. Find looks it up for each byte.
+// keyForms says where a credential can begin.
 type keyForms struct {
-	word     [256]bool      // letters and digits
-	prefixes [256][]prefix  // by their first byte, the longest first
-	pairs    [256][256]bool // the first two bytes of all prefixes
+	prefixes [256][]prefix // by their first byte, the longest first
+	// allowed is the table of a Shift-And search for four bytes: the one before a beginning, and its first three. Each of the four
+	// has 16 bits. Several beginnings share a bit, so the search also finds some bytes that begin nothing.
+	allowed [256]uint64
+}
+
+// add makes the search find a beginning. One that starts with a letter or digit must start a word.
+func (f *keyForms) add(beginning string) {
+	word, bit := letterOrDigit(beginning[0]), uint64(1)
+	if word {
+		bit = 4 << (beginning[0] % 14)
+	} else if len(beginning) > 1 {
+		bit = 2
+	}
+	for c := range f.allowed {
+		if !word || !letterOrDigit(byte(c)) {
+			f.allowed[c] |= bit
+		}
+		for i := range 3 {
+			if i >= len(beginning) || beginning[i] == byte(c) {
+				f.allowed[c] |= bit << (16 * (i + 1))
+			}
+		}
+	}
+}
+
+// next skips the bytes from i on at which no credential can begin. It stops at the first byte and at the last two.
+func (f *keyForms) next(text string, i int) int {
+	if i == 0 {
+		return 0
+	}
+	var state uint64
+	for j := i - 1; j < len(text); j++ {
+		if state = (state<<16 | 0xffff) & f.allowed[text[j]]; state>>48 != 0 {
+			return j - 2
+		}
+	}
+	return max(i, len(text)-2)
 }
 
 var knownForms = sync.OnceValue(func() *keyForms {
 	var all keyForms
-	for c := range all.word {
-		all.word[c] = letterOrDigit(byte(c))
+	for _, beginning := range []string{"-----BEGIN ", "eyJ", ":", "="} {
+		all.add(beginning)
 	}
 	for line := range strings.Lines(issued) {
 		f := strings.SplitN(strings.TrimSpace(line), "|", 3)
@@ -106,7 +141,7 @@ var knownForms = sync.OnceValue(func() *keyForms {
 		least := int(f[1][0]-'0')*10 + int(f[1][1]-'0')
 		for _, p := range strings.Fields(f[2]) {
 			all.prefixes[p[0]] = append(all.prefixes[p[0]], prefix{f[0], p, least})
-			all.pairs[p[0]][p[1]] = true
+			all.add(p)
 		}
 	}
 	for _, list := range all.prefixes {
@@ -121,11 +156,8 @@ func Find(text string) []Match {
 	known := knownForms()
 	noTokenBefore := 0
 	for i := 0; i < len(text) && len(found) < matchesMax; i++ {
-		if i > 0 && known.word[text[i-1]] {
-			i += restOfWord(text[i:], &known.word)
-			if i == len(text) {
-				break
-			}
+		if i = known.next(text, i); i > 0 && letterOrDigit(text[i-1]) && letterOrDigit(text[i]) {
+			continue
 		}
 		var m Match
 		switch c := text[i]; {
@@ -135,7 +167,7 @@ func Find(text string) []Match {
 			m = password(text, i)
 		case c == 'e' && i >= noTokenBefore && strings.HasPrefix(text[i:], "eyJ"):
 			m, noTokenBefore = webToken(text, i)
-		case i+1 < len(text) && known.pairs[c][text[i+1]]:
+		default:
 			m = issuedKey(text, i, known.prefixes[c])
 		}
 		if m.End == 0 && (text[i] == '=' || text[i] == ':') {
@@ -147,15 +179,6 @@ func Find(text string) []Match {
 		}
 	}
 	return found
-}
-
-func restOfWord(text string, word *[256]bool) int {
-	for i := range len(text) {
-		if !word[text[i]] {
-			return i
-		}
-	}
-	return len(text)
 }
 
 // In reports whether a text contains a credential.
@@ -249,9 +272,8 @@ func named(text string, at int) Match {
 	if endsSoon(text[at+1 : min(len(text), at+14)]) {
 		return Match{}
 	}
-	head := strings.TrimRight(text[max(0, at-40):at], " \"'")
-	name := strings.ToLower(head[strings.LastIndexAny(head, " \t\n\"'{,;(")+1:])
-	if !match.Contains(name, "secret", "api_key", "apikey", "api-key", "access_key", "accountkey", "private_key", "password", "auth_token", "access_token") {
+	name := nameBefore(text[max(0, at-40):at])
+	if !namesSecret(name) {
 		return Match{}
 	}
 	start := at + 1
@@ -266,6 +288,24 @@ func named(text string, at int) Match {
 		return Match{}
 	}
 	return Match{start, end, "secret value"}
+}
+
+// nameBefore returns the name at the end of a text, without quotes and in lower case.
+func nameBefore(text string) string {
+	end := len(text)
+	for end > 0 && (text[end-1] == ' ' || text[end-1] == '"' || text[end-1] == '\'') {
+		end--
+	}
+	start := end
+	for start > 0 && (letterOrDigit(text[start-1]) || strings.IndexByte(" \t\n\"'{,;(", text[start-1]) < 0) {
+		start--
+	}
+	return strings.ToLower(text[start:end])
+}
+
+func namesSecret(name string) bool {
+	return strings.Contains(name, "secret") || strings.Contains(name, "password") ||
+		strings.Contains(name, "k") && match.Contains(name, "api_key", "apikey", "api-key", "access_key", "accountkey", "private_key", "auth_token", "access_token")
 }
 
 // endsSoon reports whether a value ends within the given characters, so that it is too short for a secret.
