@@ -27,15 +27,12 @@ func ReadObject(v Value) *Object {
 
 // readMembers reads all members in one pass over the text.
 func readMembers(v Value) []readMember {
-	c := v.cursor()
-	if !c.next() {
-		return nil
-	}
-	members := make([]readMember, 0, 8)
-	for more := true; more; more = c.next() {
+	var room [16]readMember
+	members := room[:0]
+	for c := v.cursor(); c.next(); {
 		members = append(members, readMember{Member: Member{Name: unescape(c.name), Value: c.value()}})
 	}
-	return members
+	return append(make([]readMember, 0, len(members)), members...)
 }
 
 // find returns the member with a name, or nil.

@@ -27,21 +27,13 @@ const (
 // signedFields is the only allowed value of signature.signed_fields.
 const signedFields = `["version","envelope_id","timestamp","nonce","sender","payload","metadata"]`
 
-// reader reads the members of an object in the order of the canonical form. So it can distinguish a missing member from
-// an unknown one without a table. It keeps only the first fault.
+// reader reads an envelope in canonical form, in one pass. It is asked for the members in the order of that form. So it can
+// distinguish a missing member from an unknown one without a table. It keeps only the first fault.
 type reader struct {
-	c    cursor
-	path string // of the object, with a point at the end; empty for the envelope itself
-	have bool   // the cursor is on a member that was not read yet
-	from int    // the member read last is text[from:to], with its name
-	to   int
-	err  error
-}
-
-func newReader(v Value, path string) reader {
-	r := reader{c: v.cursor(), path: path}
-	r.have = r.c.next()
-	return r
+	canonical string
+	pos       int    // of the next member's name, or of the brace that closes the object
+	path      string // of the object, with a point at the end; empty for the envelope itself
+	err       error
 }
 
 func (r *reader) fault(format string, args ...any) {
@@ -50,42 +42,84 @@ func (r *reader) fault(format string, args ...any) {
 	}
 }
 
-// take returns the next member if it has this name. ok is false if it is missing, or after a fault.
-func (r *reader) take(name string) (v Value, ok bool) {
-	if r.err != nil || !r.have || r.c.name > name {
-		return Value{}, false
+// nextName returns the name of the next member, still escaped. ok is false at the end of the object, or after a fault.
+func (r *reader) nextName() (name string, ok bool) {
+	if r.err != nil || r.canonical[r.pos] == '}' {
+		return "", false
 	}
-	if r.c.name < name {
-		r.fault("%s%s is not a member of an envelope", r.path, shortened(unescape(r.c.name)))
-		return Value{}, false
+	return r.canonical[r.pos+1 : skipString(r.canonical, r.pos)-1], true
+}
+
+func (r *reader) unknown(name string) {
+	r.fault("%s%s is not a member of an envelope", r.path, shortened(unescape(name)))
+}
+
+// find moves to the value of the next member if it has this name. It returns false if the member is missing, or after a fault.
+func (r *reader) find(name string) bool {
+	rest := r.canonical[r.pos:]
+	if n := len(name); r.err == nil && len(rest) > n+2 && rest[0] == '"' && rest[1:1+n] == name && rest[1+n] == '"' {
+		r.pos += n + len(`"":`)
+		return true
 	}
-	v = r.c.value()
-	r.from, r.to = r.c.start, r.c.to
-	r.have = r.c.next()
-	return v, true
+	if next, ok := r.nextName(); ok && next < name {
+		r.unknown(next)
+	}
+	return false
+}
+
+// expect moves to the value of the next member, which must have this name and kind.
+func (r *reader) expect(name string, kind Kind) bool {
+	if !r.find(name) {
+		r.fault("%s%s is missing", r.path, name)
+	} else if is := r.kind(); is != kind {
+		r.fault("%s%s must be %v, not %v", r.path, name, kind, is)
+	}
+	return r.err == nil
+}
+
+// kind returns the kind of the value at the reader's position.
+func (r *reader) kind() Kind { return valueAt(r.canonical[r.pos:]).kind }
+
+// moveBehind moves to the member after a value that ends at end.
+func (r *reader) moveBehind(end int) {
+	if r.pos = end; r.canonical[end] == ',' {
+		r.pos++
+	}
 }
 
 // want returns the next member, which must have this name and kind.
 func (r *reader) want(name string, kind Kind) Value {
-	v, ok := r.take(name)
-	switch {
-	case r.err != nil:
-	case !ok:
-		r.fault("%s%s is missing", r.path, name)
-	case v.Kind() != kind:
-		r.fault("%s%s must be %v, not %v", r.path, name, kind, v.Kind())
+	if !r.expect(name, kind) {
+		return Value{}
 	}
-	return v
+	from, end := r.pos, skip(r.canonical, r.pos)
+	r.moveBehind(end)
+	return Value{kind: kind, text: r.canonical[from:end]}
 }
 
 func (r *reader) text(name string) string { return r.want(name, StringKind).String() }
 
-// done refuses members that were not read, and returns the first fault.
+// enter moves from the beginning of an object in the envelope to its first member.
+func (r *reader) enter(path string) {
+	if r.err == nil {
+		r.pos, r.path = r.pos+1, path
+	}
+}
+
+// done refuses members of the object that were not read, and returns the first fault.
 func (r *reader) done() error {
-	if r.err == nil && r.have {
-		r.fault("%s%s is not a member of an envelope", r.path, shortened(unescape(r.c.name)))
+	if next, ok := r.nextName(); ok {
+		r.unknown(next)
 	}
 	return r.err
+}
+
+// leave is done for an object in the envelope. It moves to the envelope's next member.
+func (r *reader) leave() {
+	if r.done() == nil {
+		r.path = ""
+		r.moveBehind(r.pos + 1)
+	}
 }
 
 // oneOf reads a string that must be a or b.
@@ -127,8 +161,7 @@ func newEnvelope(canonical []byte, kind Kind) (*Envelope, error) {
 		return nil, Rejectf(RejectSchema, "an envelope must be an object, not %v", kind)
 	}
 	e := &Envelope{canonical: canonical}
-	text := string(canonical)
-	r := newReader(Value{kind: ObjectKind, text: text}, "")
+	r := reader{canonical: string(canonical), pos: 1}
 	e.EnvelopeID = r.text("envelope_id")
 	if r.err == nil && (len(e.EnvelopeID) != 36 || uuid.Validate(e.EnvelopeID) != nil) {
 		r.fault("envelope_id must be a UUID in its form of 36 characters, not %s", quote(e.EnvelopeID))
@@ -137,12 +170,11 @@ func newEnvelope(canonical []byte, kind Kind) (*Envelope, error) {
 	e.Nonce = r.hex32("nonce")
 	e.payload(&r)
 	e.sender(&r)
-	before, after := len(text), len(text)
-	if v, ok := r.take("signature"); ok {
-		// The member sender precedes it, so also remove the comma.
-		before, after = r.from-1, r.to
-		e.signature(&r, v)
+	before := r.pos
+	if r.find("signature") {
+		e.signature(&r)
 	}
+	after := r.pos
 	e.Timestamp = r.text("timestamp")
 	e.Version = r.oneOf("version", Version, Version)
 	if err := r.done(); err != nil {
@@ -157,18 +189,18 @@ func newEnvelope(canonical []byte, kind Kind) (*Envelope, error) {
 	return e, nil
 }
 
-func (e *Envelope) metadata(outer *reader) {
-	r := newReader(outer.want("metadata", ObjectKind), "metadata.")
-	r.err = outer.err
+func (e *Envelope) metadata(r *reader) {
+	r.expect("metadata", ObjectKind)
+	r.enter("metadata.")
 	e.Metadata.IhsanScore = r.score("ihsan_score")
 	e.Metadata.SNRScore = r.score("snr_score")
 	e.Metadata.Urgency = r.oneOf("urgency", UrgencyRealTime, UrgencyBatch)
-	outer.err = r.done()
+	r.leave()
 }
 
-func (e *Envelope) payload(outer *reader) {
-	r := newReader(outer.want("payload", ObjectKind), "payload.")
-	r.err = outer.err
+func (e *Envelope) payload(r *reader) {
+	r.expect("payload", ObjectKind)
+	r.enter("payload.")
 	e.Payload.Action = r.text("action")
 	e.Payload.Data = r.want("data", ObjectKind)
 	e.Payload.PolicyHash = r.text("policy_hash")
@@ -180,12 +212,12 @@ func (e *Envelope) payload(outer *reader) {
 	if s := e.Payload.StateHash; r.err == nil && s != "" && !DecodeHex(b[:], s) {
 		r.fault("payload.state_hash must be 64 lower-case hex digits or empty, not %s", quote(s))
 	}
-	outer.err = r.done()
+	r.leave()
 }
 
-func (e *Envelope) sender(outer *reader) {
-	r := newReader(outer.want("sender", ObjectKind), "sender.")
-	r.err = outer.err
+func (e *Envelope) sender(r *reader) {
+	r.expect("sender", ObjectKind)
+	r.enter("sender.")
 	e.Sender.AgentID = r.text("agent_id")
 	if n := len(e.Sender.AgentID); n > AgentIDBytesMax {
 		r.fault("sender.agent_id has %d bytes, at most %d are allowed", n, AgentIDBytesMax)
@@ -195,20 +227,19 @@ func (e *Envelope) sender(outer *reader) {
 	}
 	e.Sender.AgentType = r.oneOf("agent_type", AgentPAT, AgentSAT)
 	e.Sender.PublicKey = r.hex32("public_key")
-	outer.err = r.done()
+	r.leave()
 }
 
-// signature reads the member signature. If it is null or its value is malformed, e.Signature stays nil.
-func (e *Envelope) signature(outer *reader, v Value) {
-	if v.Kind() == NullKind {
+// signature reads the value of the member signature. If it is null or its value is malformed, e.Signature stays nil.
+func (e *Envelope) signature(r *reader) {
+	switch kind := r.kind(); {
+	case kind == NullKind:
+		r.moveBehind(r.pos + len("null"))
 		return
+	case kind != ObjectKind:
+		r.fault("signature must be an object, not %v", kind)
 	}
-	if v.Kind() != ObjectKind {
-		outer.fault("signature must be an object, not %v", v.Kind())
-		return
-	}
-	r := newReader(v, "signature.")
-	r.err = outer.err
+	r.enter("signature.")
 	r.oneOf("algorithm", SignatureAlgorithm, SignatureAlgorithm)
 	if f := r.want("signed_fields", ArrayKind); r.err == nil && f.text != signedFields {
 		r.fault("signature.signed_fields must be %s", signedFields)
@@ -217,7 +248,7 @@ func (e *Envelope) signature(outer *reader, v Value) {
 	if DecodeHex(s.Value[:], r.text("value")) {
 		e.Signature = &s
 	}
-	outer.err = r.done()
+	r.leave()
 }
 
 // isControl reports whether a code point is a control character.
