@@ -94,6 +94,7 @@ linters:
             - github.com/spf13/cobra
             - github.com/spf13/pflag
             - github.com/tidwall/btree
+            - github.com/x448/float16
             - github.com/zeebo/blake3
             - go.etcd.io/bbolt
             - go.opentelemetry.io/proto/slim/otlp
@@ -147,6 +148,7 @@ linters:
             - github.com/spf13/cobra
             - github.com/spf13/pflag
             - github.com/tidwall/btree
+            - github.com/x448/float16
             - github.com/zeebo/blake3
             - go.etcd.io/bbolt
             - go.opentelemetry.io/proto/slim/otlp
@@ -283,6 +285,7 @@ linters:
             - github.com/bizra/bizra/pci
             - github.com/fxamacker/cbor/v2
             - github.com/tidwall/btree
+            - github.com/x448/float16
             - github.com/zeebo/blake3
             - github.com/google/uuid
             - golang.org/x/mod/sumdb

@@ -325,11 +325,10 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 			return nil, err
 		}
 	}
-	var b bytes.Buffer
+	b := bytes.NewBuffer(make([]byte, 0, len(outs)*receiptUsualBytes))
 	for _, o := range outs {
 		s.metrics.proof(o)
-		b.Write(s.outcomeLine(r.Context(), o))
-		b.WriteByte('\n')
+		s.writeOutcome(r.Context(), b, o)
 	}
 	return &reply{status: http.StatusOK, media: client.MediaNDJSON, body: b.Bytes(), applied: -1}, nil
 }
@@ -338,17 +337,19 @@ func tooManyLines(n int) *failure {
 	return failf(http.StatusRequestEntityTooLarge, "The body has %d lines, and at most %d are allowed: split it into several requests.", n, client.BatchLinesMax)
 }
 
-func (s *Server) outcomeLine(ctx context.Context, o ProofResult) []byte {
+const receiptUsualBytes = 768
+
+// writeOutcome writes the line with a proof's receipt or error.
+func (s *Server) writeOutcome(ctx context.Context, b *bytes.Buffer, o ProofResult) {
 	if o.Err == nil {
-		text, err := json.Marshal(o.Receipt)
-		if err == nil {
-			return text
+		if o.Err = json.NewEncoder(b).Encode(o.Receipt); o.Err == nil {
+			return
 		}
-		o.Err = err
 	}
 	f := failed(o.Err)
 	if f.Status == http.StatusInternalServerError {
 		s.cfg.Log.ErrorContext(ctx, "proof of a batch failed", "cause", o.Err)
 	}
-	return f.line("")
+	b.Write(f.line(""))
+	b.WriteByte('\n')
 }

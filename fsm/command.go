@@ -35,7 +35,7 @@ const (
 type Command struct {
 	Index uint64 // Raft index
 	Term  uint64
-	Data  []byte // version byte, then a command in CBOR
+	Data  []byte // version byte, then a command in CBOR; it must not change, because envelopes refer to it
 	// Decoded has the proofs in Data if this node proposed them, and decoded them for that. Otherwise it is nil.
 	Decoded []*pci.Envelope
 }
@@ -53,13 +53,22 @@ type command struct {
 	_           struct{} `cbor:",toarray"`
 	Kind        uint8
 	StampMillis int64    // the leader's clock, Unix milliseconds; 0 for a seal
-	Proofs      [][]byte // canonical forms, for kindProofs
+	Proofs      []shared // canonical forms, for kindProofs
 	// Payload depends on Kind:
 	//   - kindGenesis: the state version as a varint, then the canonical form of the federation document
 	//   - kindAdopt: the canonical form of the federation document that the proof names
 	//   - kindRaise, kindDocument: a raiseCommand or a documentCommand in CBOR
 	//   - commands of attestation: a version byte, then CBOR
 	Payload []byte
+}
+
+// shared is a byte string that is decoded without a copy. It refers to the command, which never changes.
+type shared []byte
+
+// UnmarshalBinary keeps b, which the CBOR library cuts from its input.
+func (s *shared) UnmarshalBinary(b []byte) error {
+	*s = b[:len(b):len(b)]
+	return nil
 }
 
 // encoding has the encoder and the decoder for records and commands, in CBOR's core deterministic encoding.
@@ -100,12 +109,16 @@ func mustEncode(c command) []byte { return append([]byte{commandVersion}, mustMa
 // EncodeProofs returns the command that submits proofs, each in canonical form with its signature. There may be at most
 // [BatchProofsMax] proofs and [BatchBytesMax] bytes.
 func EncodeProofs(stampMillis int64, canonical [][]byte) []byte {
-	return mustEncode(command{Kind: kindProofs, StampMillis: stampMillis, Proofs: canonical})
+	c := command{Kind: kindProofs, StampMillis: stampMillis}
+	for _, proof := range canonical {
+		c.Proofs = append(c.Proofs, proof)
+	}
+	return mustEncode(c)
 }
 
 // EncodeAdopt returns the command that submits an operator's proof with the document that it names, both canonical.
 func EncodeAdopt(stampMillis int64, canonical, document []byte) []byte {
-	return mustEncode(command{Kind: kindAdopt, StampMillis: stampMillis, Proofs: [][]byte{canonical}, Payload: document})
+	return mustEncode(command{Kind: kindAdopt, StampMillis: stampMillis, Proofs: []shared{canonical}, Payload: document})
 }
 
 // EncodeSeal returns the command that seals the ledger. It has no content: every replica computes the seal itself.

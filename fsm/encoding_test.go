@@ -1,10 +1,33 @@
 package fsm
 
 import (
+	"bytes"
 	"encoding/hex"
 	"fmt"
 	"testing"
+
+	"pgregory.net/rapid"
 )
+
+// TestSessionRecordIsCBOR compares our encoding of random records with the library's. It also fails if a new field is not written.
+func TestSessionRecordIsCBOR(t *testing.T) {
+	enc, err := newEncoding()
+	if err != nil {
+		t.Fatal(err)
+	}
+	records := rapid.Make[sessionRecord]()
+	sums := rapid.OneOf(rapid.Float64Range(0, 1e9), rapid.SampledFrom([]float64{0, 1, 0.75, 2048, 2049, 65504, 65536, 0x1p-24, 0x1p-25, 1<<24 + 1}))
+	rapid.Check(t, func(t *rapid.T) {
+		r := records.Draw(t, "record")
+		if r.SNRSum = sums.Draw(t, "sum"); rapid.Bool().Draw(t, "without lists") {
+			r.Session.Agents, r.Session.Tips, r.Unit, r.Budgets = nil, nil, nil, nil
+		}
+		want, err := enc.enc.Marshal(&r)
+		if got := r.appendTo(nil); err != nil || !bytes.Equal(got, want) {
+			t.Fatalf("the record is encoded as\n%x, but the library gives\n%x (%v)", got, want, err)
+		}
+	})
+}
 
 // TestGoldenEncoding pins which encodings of a command and of a record the CBOR library reads, and as what. All replicas must
 // read the same. How it writes them is part of the state that TestGoldenCommands pins.

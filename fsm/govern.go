@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// sessionRecord is the state's record of a session.
+// sessionRecord is the state's record of a session. [sessionRecord.appendTo] encodes it, and the CBOR library decodes it.
 type sessionRecord struct {
 	_        struct{} `cbor:",toarray"`
 	Session  session.Session

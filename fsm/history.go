@@ -19,7 +19,9 @@ import (
 // stepEvery is the distance between nodes of a session that can be looked up by their number.
 const stepEvery = 64
 
-func sessionKey(id string) []byte { return append([]byte{keySession}, id...) }
+func sessionKey(id string) []byte {
+	return append(append(make([]byte, 0, 1+len(id)), keySession), id...)
+}
 
 func stepKey(id string, number uint64) []byte {
 	b := append(append(make([]byte, 0, 1+len(id)+1+8), keyStep), id...)
@@ -67,21 +69,17 @@ func entryIndex(b []byte) (int64, error) {
 // change is what an entry changes in a session.
 type change struct {
 	id       string
-	record   []byte // of the session after the entry
+	record   []byte // of the session after the entry; valid until the next proof
 	previous int64  // the session's previous entry; 0 if this one opens the session
 	number   uint64 // of the new node, from 0
 }
 
 // putSession prepares the session's new record for the current entry.
-func (m *Machine) putSession(j *judgement, rec *sessionRecord, previous int64) error {
-	record, err := m.enc.enc.Marshal(rec)
-	if err != nil {
-		return fmt.Errorf("encode session %q: %w", rec.Session.ID, err)
-	}
-	last, hash := rec.Session.Last, sha256.Sum256(record)
+func (m *Machine) putSession(j *judgement, rec *sessionRecord, previous int64) {
+	m.record = rec.appendTo(m.record[:0])
+	last, hash := rec.Session.Last, sha256.Sum256(m.record)
 	j.out.Head, j.out.State, j.out.Record = hexOf(last.Hash[:]), last.State.String(), hexOf(hash[:])
-	j.change = &change{rec.Session.ID, record, previous, rec.Session.Nodes - 1}
-	return nil
+	j.change = &change{rec.Session.ID, m.record, previous, rec.Session.Nodes - 1}
 }
 
 // writeChange writes what an entry changed in a session, and completes the entry's row. c is nil if the entry changed

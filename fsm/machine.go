@@ -78,6 +78,7 @@ type Machine struct {
 	pending      map[string]bool       // state keys that changed since the commitment was updated; true if the store has a mark for the key
 	written      []byte                // the newest entry
 	row          []byte                // its row
+	record       []byte                // the newest record of a session
 	sealed       sealed
 	// certified is the number of seals that the certificate in the current call covers; 0 if there is none.
 	certified int64

@@ -26,6 +26,8 @@ type proofIndex struct {
 	seed   maphash.Seed // secret, so that senders cannot choose digests that match many filters
 	blocks atomic.Pointer[[]*filterBlock]
 	size   atomic.Int64 // indexed entries, a multiple of groupEntries
+
+	filter [filterBits / 64]uint64 // of the group that is being added
 }
 
 // filterBlock has the Bloom filters of up to 512 groups. They are stored transposed (bit-sliced): slice i has bit i of every filter.
@@ -110,6 +112,7 @@ func (x *proofIndex) addRow(index int64, r *row) {
 		x.addKey(index, proofKey{byEnvelopeID, r.envelopeID})
 	}
 	if (index+1)%groupEntries == 0 {
+		x.storeFilter(index / groupEntries)
 		x.size.Store(index + 1)
 	}
 }
@@ -119,12 +122,23 @@ func (x *proofIndex) addKey(index int64, key proofKey) {
 	b := (*x.blocks.Load())[block]
 	positions, tag := x.hash(key)
 	for _, position := range positions {
-		word := &b.slices[position*b.sliceWords+group/64]
-		if was := word.Load(); was&(1<<(group%64)) == 0 {
-			word.Store(was | 1<<(group%64)) // nobody else writes
-		}
+		x.filter[position/64] |= 1 << (position % 64)
 	}
 	b.tagsOf(group, key.kind)[index%groupEntries] = tag
+}
+
+// storeFilter moves the filter of a full group into its block. Writing the slices in order is much faster than writing them
+// for each key, at random.
+func (x *proofIndex) storeFilter(group int64) {
+	block, _, group := locateGroup(group)
+	b := (*x.blocks.Load())[block]
+	for i, set := range x.filter {
+		for ; set != 0; set &= set - 1 {
+			position := int64(64*i + bits.TrailingZeros64(set))
+			b.slices[position*b.sliceWords+group/64].Or(1 << (group % 64))
+		}
+	}
+	clear(x.filter[:])
 }
 
 func (b *filterBlock) tagsOf(group int64, kind keyKind) []byte {

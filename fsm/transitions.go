@@ -69,7 +69,8 @@ func (m *Machine) applySession(j *judgement) error {
 			return fmt.Errorf("keep the unit of session %q: %w", s.ID, err)
 		}
 	}
-	return m.putSession(j, rec, newest)
+	m.putSession(j, rec, newest)
+	return nil
 }
 
 func (m *Machine) step(s *session.Session, st *session.Step, newest int64) (_ *session.Session, err error) {
@@ -89,7 +90,8 @@ func (m *Machine) openSession(j *judgement, exists bool) error {
 	if exists {
 		return refuse(pci.RejectStateMismatch, session.ReasonSessionExists)
 	}
-	return m.putSession(j, &sessionRecord{Session: *session.Open(j.act.step)}, 0)
+	m.putSession(j, &sessionRecord{Session: session.Open(j.act.step)}, 0)
+	return nil
 }
 
 // checkKeyUnused refuses a public key that belongs to an agent, an operator, a region, or a present or former voter.

@@ -46,8 +46,9 @@ type KV interface {
 // Log appends to the ledger. It holds the size and the right edge of the tree in memory, so Append reads no hashes. It is
 // not safe for concurrent use.
 type Log struct {
-	edge edge
-	key  []byte // scratch
+	edge   edge
+	key    []byte // scratch
+	hashes []Hash // scratch
 }
 
 // edge holds the hashes of the complete subtrees that form a tree of the given size. If bit i of size is set, hash[i] is
@@ -150,20 +151,21 @@ func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 	case index >= SizeMax:
 		return 0, fmt.Errorf("appending to %d entries: %w", index, ErrFull)
 	}
-	stored, err := tlog.StoredHashes(index, entry, &l.edge)
-	if err != nil {
-		return 0, fmt.Errorf("appending entry %d: %w", index, err)
+	// Like tlog.StoredHashes, but without allocations: the leaf, then each subtree that it completes.
+	l.hashes = append(l.hashes[:0], tlog.RecordHash(entry))
+	for level := 0; index>>level&1 == 1; level++ {
+		l.hashes = append(l.hashes, tlog.NodeHash(l.edge.hash[level], l.hashes[level]))
 	}
 	l.key = appendNumberKey(l.key[:0], prefixEntry, index)
 	kv.Set(l.key, entry)
 	first := tlog.StoredHashIndex(0, index)
-	for i := range stored {
+	for i := range l.hashes {
 		l.key = appendNumberKey(l.key[:0], prefixHash, first+int64(i))
-		kv.Set(l.key, stored[i][:])
+		kv.Set(l.key, l.hashes[i][:])
 	}
-	l.edge.push(stored)
-	l.key = append(l.key[:0], prefixSize)
-	kv.Set(l.key, appendNumber(nil, l.edge.size))
+	l.edge.push(l.hashes)
+	l.key = appendNumberKey(l.key[:0], prefixSize, l.edge.size)
+	kv.Set(l.key[:1], l.key[1:])
 	return index, nil
 }
 

@@ -75,15 +75,22 @@ type Step struct {
 func refuse(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }
 
 // Open returns a new session. Its only tip is the genesis node.
-func Open(st Step) *Session {
-	tip := Tip{Hash: st.Node(Init).Hash(), State: Init, Index: st.Index}
-	return &Session{ID: st.Session, Opener: st.Agent, Agents: st.Agents, Tips: []Tip{tip}, Nodes: 1,
+func Open(st Step) Session {
+	tip := st.tip(Init)
+	return Session{ID: st.Session, Opener: st.Agent, Agents: st.Agents, Tips: []Tip{tip}, Nodes: 1,
 		OpenedMillis: st.TimeMillis, Last: tip}
 }
 
+func (st *Step) tip(state State) Tip {
+	n := st.node(state)
+	return Tip{Hash: n.Hash(), State: state, Index: st.Index}
+}
+
 // Node returns the node that the step makes, with the given state.
-func (st *Step) Node(state State) *Node {
-	n := &Node{Region: st.Region, Session: st.Session, Index: st.Index, State: state, Type: st.Type, Reason: st.Reason, Data: st.Data,
+func (st *Step) Node(state State) *Node { return new(st.node(state)) }
+
+func (st *Step) node(state State) Node {
+	n := Node{Region: st.Region, Session: st.Session, Index: st.Index, State: state, Type: st.Type, Reason: st.Reason, Data: st.Data,
 		TimeMillis: st.TimeMillis, Judged: st.Judged}
 	switch st.Type {
 	case Genesis:
@@ -156,7 +163,7 @@ func (s *Session) Apply(st *Step) (*Session, error) {
 	default:
 		return nil, fmt.Errorf("apply a step of type %v to session %q: no such step", st.Type, s.ID)
 	}
-	return s.advance(Tip{Hash: st.Node(state).Hash(), State: state, Index: st.Index}, consumed), nil
+	return s.advance(st.tip(state), consumed), nil
 }
 
 func checkStep(from State, st *Step) error {

@@ -78,7 +78,7 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	st := session.Step{Agent: "a", Region: "r", Session: "s", Agents: []string{"b"}}
-	s := session.Open(st)
+	s := new(session.Open(st))
 	return &rig{t: t, s: s, b: book{s.Last.Hash: st.Node(session.Init)}}
 }
 
@@ -237,7 +237,7 @@ func TestSessionProperties(t *testing.T) {
 func BenchmarkTransition(b *testing.B) {
 	judged := session.Judged{NTU: &ntu.State{Belief: 0.8227412096, Entropy: 1.5246181361799331e-09, Potential: 0.8227412083},
 		Fate: &session.Scored{Scores: fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 0.9999999999999999, Ethics: 0.95}, Composite: 0.9499999999999998}}
-	s := session.Open(session.Step{Agent: "a", Region: "region-1", Session: "0fe85c04-0000-4000-8000-ac5cda9b9ff0"})
+	s := new(session.Open(session.Step{Agent: "a", Region: "region-1", Session: "0fe85c04-0000-4000-8000-ac5cda9b9ff0"}))
 	b.ReportAllocs()
 	states := []session.State{session.Active, session.Suspended, session.Resumed}
 	for i := 0; b.Loop(); i++ {

@@ -66,7 +66,7 @@ func (x *index) grow(writes []Write) {
 	if len(x.slots) == 0 {
 		x.seed = maphash.MakeSeed()
 	}
-	x.slots, x.used = make([]slot, max(indexSlotsMin, 4<<bits.Len(uint(len(writes))))), 0
+	x.slots, x.used = make([]slot, max(indexSlotsMin, 2<<bits.Len(uint(len(writes))))), 0
 	for i := range writes {
 		x.put(writes[i].Key, i+1)
 	}
