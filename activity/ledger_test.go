@@ -163,9 +163,9 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 	}
 	prove := func(id string) {
 		t.Helper()
-		home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
+		files := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
 		data, err := pci.FromGo(map[string]any{"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
-			"input": map[string]any{"tool": "Bash"}, "effects": []any{home.Members()},
+			"input": map[string]any{"tool": "Bash"}, "effects": []any{files.Members()},
 			"meta": map[string]any{"description": "A call of a test.", "at": at, "log": map[string]any{"id": id}}})
 		if err != nil {
 			t.Fatal(err)
