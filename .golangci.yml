@@ -1,7 +1,5 @@
-# Lint rules of the project. `make lint` runs them, and the determinism analyzer
-# (internal/detlint) after them. A rule is here because a reader or a replica would
-# suffer from what it forbids; an exception is a //nolint line that names the linter
-# and gives a reason.
+# The project's lint rules. `make lint` runs them, and then the determinism analyzer (internal/detlint).
+# An exception is a //nolint comment that names the linter and gives a reason.
 version: "2"
 
 run:
@@ -10,7 +8,7 @@ run:
   relative-path-mode: cfg
 
 issues:
-  # Everything, at once.
+  # Report all issues.
   max-issues-per-linter: 0
   max-same-issues: 0
   uniq-by-line: false
@@ -35,7 +33,7 @@ linters:
     - makezero
     - nilerr
     - wastedassign
-    # The house: imports, initialisation, size, tests.
+    # House rules: imports, initialisation, size, tests.
     - depguard
     - forbidigo
     - funlen
@@ -43,7 +41,7 @@ linters:
     - gochecknoinits
     - nolintlint
     - usetesting
-    # Reading.
+    # Readability.
     - copyloopvar
     - dupword
     - gocritic
@@ -57,8 +55,7 @@ linters:
   settings:
     depguard:
       rules:
-        # What a dependency is for, and why this one, stands in docs/dependencies.md.
-        # A new one is added there and here in the same change.
+        # docs/dependencies.md gives the reason for each dependency. Add a new one there and here.
         dependencies:
           list-mode: strict
           files:
@@ -176,7 +173,7 @@ linters:
             - pkg: github.com/bizra/bizra/cmd
               desc: imports run downwards only
             - pkg: github.com/bizra/bizra/sim
-              desc: only the simulator's command knows the simulator
+              desc: only cmd/bizra-sim may import the simulator
         layer-node-parts:
           list-mode: lax
           files: ["${config-path}/node/*/*.go", "!$test"]
@@ -226,7 +223,7 @@ linters:
           files: ["${config-path}/consensus/region/**"]
           deny:
             - pkg: github.com/bizra/bizra/consensus/submit
-              desc: the region proposes commands as they come; what queues proofs stands above it
+              desc: package submit imports the region, so the region cannot import it
             - pkg: github.com/bizra/bizra/consensus/link
               desc: imports run downwards only
         layer-gossip:
@@ -293,11 +290,11 @@ linters:
             - pgregory.net/rapid
           deny:
             - pkg: net$
-              desc: the state machine does not speak to anybody
+              desc: the state machine must not use the network
             - pkg: net/http
-              desc: the state machine does not speak to anybody
+              desc: the state machine must not use the network
         # Every node must compute the same bytes from the same log. forbidigo rejects single functions, and detlint
-        # what depends on the order of a map, on goroutines, or on how a processor rounds.
+        # rejects code that depends on the order of a map, on goroutines, or on how a processor rounds.
         deterministic:
           list-mode: lax
           files:
@@ -378,7 +375,7 @@ linters:
             - golang.org/x/mod/sumdb
             - golang.org/x/time/rate
 
-        # What reads tool calls: no network, and nothing of the ledger.
+        # The guard must not use the network or the ledger.
         pure-guard:
           list-mode: strict
           files: ["${config-path}/guard/**", "!$test"]
@@ -391,11 +388,11 @@ linters:
             - pkg: net$
               desc: the guard looks at this machine only
             - pkg: os/exec
-              desc: the guard runs nothing, since an agent may have written the settings of what it runs
+              desc: the guard must not run programs, because an agent may have changed their settings
             - pkg: net/http
               desc: the guard looks at this machine only
 
-        # What judges a question where the text is: the constitution, and no network.
+        # Package judge needs only the constitution, and no network.
         pure-judge:
           list-mode: strict
           files: ["${config-path}/client/judge/**", "!$test"]
@@ -405,7 +402,7 @@ linters:
             - github.com/bizra/bizra/fsm
             - github.com/bizra/bizra/pci
 
-        # What checks a bundle: the federation document, and nobody else.
+        # Checking a bundle needs only the federation document.
         pure-bundle:
           list-mode: strict
           files: ["${config-path}/client/bundle/**", "!$test"]
@@ -419,7 +416,7 @@ linters:
             - pkg: net/http
               desc: a bundle is checked offline
 
-        # An agent waits for a bizra-hook at each tool call, so the program has next to nothing in it.
+        # An agent waits for a bizra-hook at each tool call, so the program must stay small.
         thin-hook:
           list-mode: strict
           files: ["${config-path}/hook/relay/**", "${config-path}/cmd/bizra-hook/**", "!$test"]
@@ -432,7 +429,7 @@ linters:
             - pkg: net/http
               desc: it takes long to start
 
-        # What judges without a service is a process for each event, so it must start fast: no state machine, Raft or libp2p.
+        # bizra-judge is started for each event, so it must start fast: no state machine, Raft or libp2p.
         light-hook:
           list-mode: strict
           files: ["${config-path}/hook/**", "${config-path}/cmd/bizra-judge/**", "!${config-path}/hook/doctor/**", "!$test"]
@@ -450,7 +447,7 @@ linters:
             - github.com/bizra/bizra/pci
             - github.com/rogpeppe/go-internal/diff # imports only the standard library
 
-        # What checks a whole ledger: the state machine and certificates, on a store that the caller opens.
+        # An audit needs the state machine and certificates. The caller opens the store.
         pure-audit:
           list-mode: strict
           files: ["${config-path}/client/audit/**", "!$test"]
@@ -466,7 +463,7 @@ linters:
             - pkg: github.com/bizra/bizra/fsm/store/pebblestore
               desc: the caller brings the store
 
-        # What checks a certificate on somebody's laptop: no network, Raft or disk.
+        # Checking a certificate needs no network, Raft or disk.
         pure-certificate:
           list-mode: strict
           files: ["${config-path}/consensus/certificate/**", "!$test"]
@@ -507,7 +504,7 @@ linters:
           pkg: ^testing$
           msg: a test that does not run proves nothing
         - pattern: ^fmt\.Print(f|ln)?$
-          msg: write to the writer that the caller handed in
+          msg: write to the writer that the caller passed
         - pattern: ^(print|println)$
         - pattern: ^os\.Exit$
           msg: return an error; only main ends the process
@@ -522,7 +519,7 @@ linters:
           msg: "not deterministic: an upgrade of Go may change the tables of Unicode"
         - pattern: ^uuid\.New(|String|Random|RandomFromReader|UUID|V6|V7|V7FromReader)$|^ed25519\.GenerateKey$|^sync\.Map\.Range$
           msg: "not deterministic: nodes get different results"
-        # What is signed, hashed or compared must have one form.
+        # Data that is signed, hashed or compared must have only one encoding.
         - pattern: \.(Decode\w*|AppendDecode|NewDecoder)$
           pkg: ^encoding/(hex|base64)$
           msg: this accepts several forms of the same bytes; use pci.DecodeHex or pci.DecodeBase64
@@ -541,8 +538,7 @@ linters:
       excludes:
         # Duplicates errcheck.
         - G104
-        # A program whose arguments are file names opens the files it was told to; G304
-        # asks for a word wherever a path reaches further in.
+        # Commands open the files that their arguments name. G304 still asks for a reason wherever a variable path is opened.
         - G703
 
     govet:
@@ -595,8 +591,7 @@ linters:
     generated: strict
     warn-unused: false
     presets:
-      # Close, Flush and prints whose error nobody can act on. Durable files check the
-      # error of Close by hand; the fault tests hold them to it.
+      # Nobody can act on most errors of Close, Flush and prints. Code for durable files checks Close, which the fault tests verify.
       - std-error-handling
     rules:
       - path: _test\.go
@@ -623,7 +618,7 @@ linters:
       # A program that people run by hand, against real agent CLIs.
       - path: ^internal/clilab/
         linters: [forbidigo, gosec]
-      # Min is a least value here, not minutes.
+      # Min means minimum here, not minutes.
       - linters: [revive]
         text: unit-specific suffix "Min"
       # Tables that are read once and never changed.

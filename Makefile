@@ -1,42 +1,42 @@
-# Everything a developer does here. `make` or `make help` lists it.
+# Targets for developers. `make` or `make help` lists them.
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 
 GO ?= go
-# Without C, a program runs on any Linux, and all of what is below shares one set of compiled packages.
+# Without cgo, the programs run on any Linux, and all targets share one set of compiled packages.
 export CGO_ENABLED ?= 0
 # Version that the binaries report. A release build is made at a tag.
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
-# Without tables for debuggers, programs have two thirds of the size. Stack traces stay complete.
+# Leaving out debug information makes the programs a third smaller. Stack traces stay complete.
 LDFLAGS := -s -w -X main.version=$(VERSION)
 
-# A package that takes longer than this hangs.
+# A package whose tests take longer is assumed to hang.
 TEST_TIMEOUT ?= 15m
 # How many packages `make test` tests at once: more than there are processors, since tests with real processes mostly wait.
 TEST_PARALLEL ?= $(shell echo $$((2 * $$(nproc 2>/dev/null || echo 2))))
-# What runs more than one goroutine on purpose.
+# The packages with concurrent code.
 RACE_PACKAGES ?= ./p2p/... ./consensus/region ./consensus/link ./consensus/submit ./consensus/follow ./consensus/member ./consensus/read ./consensus/attest/drive \
 	./gossip/... ./node ./api ./client ./hook/relay ./fsm/store/... ./internal/faults
-# Which part of them, and of how many; all if it is empty.
+# '1 3' selects the first third of them. Empty selects all.
 RACEPART ?=
 # How many packages `make race` tests at once, each on one processor.
 RACE_PARALLEL ?= $(shell nproc 2>/dev/null || echo 2)
-# How many file system calls of a node's run `make faults` lets fail, one a run.
+# How many file system calls `make faults` tries. Each run of the node fails at one of them.
 FAULTS ?= 150
 # How long each fuzz target runs.
 FUZZTIME ?= 20s
-# Which part of the fuzzed packages, and of how many; all of them if it is empty.
+# '1 4' selects the first quarter of the fuzzed packages. Empty selects all.
 FUZZPART ?=
-# Benchmarks: which, where, how often (benchstat needs 6 or more to say anything).
+# The names, packages and repetitions of benchmarks. benchstat needs at least 6 repetitions.
 BENCH ?= .
 BENCH_PACKAGES ?= ./...
 BENCH_COUNT ?= 6
-# What `make upgrade` upgrades from: the last release, and while there is none the commit since which data formats have not changed.
+# `make upgrade` starts from the last release. Until there is one, it starts from the oldest commit with today's data formats.
 UPGRADE_FROM ?= 7008150b
 # How many proofs `make growth` fills a region with.
 GROWTH ?= 1000000
-# Statement coverage of the whole, in percent, below which `make cover` fails.
+# `make cover` fails if the total statement coverage is below this percentage.
 COVER_MIN ?= 90
 
 GORELEASER ?= $(GO) run github.com/goreleaser/goreleaser/v2@v2.17.0
@@ -80,12 +80,12 @@ test-modules:
 	$(GO) test -C e2e/services -vet off ./...
 
 .PHONY: soak
-soak: ## What tries longer than `make test` to break the promises: some 25 minutes (needs strace)
+soak: ## Run the long tests of linearizability and disk faults: about 25 minutes (needs strace)
 	BIZRA_OPERATIONS=200000 $(GO) test -count=1 -timeout 60m -v -run '^TestLinearizable$$' ./consensus/region
 	$(GO) test -count=1 -timeout 60m -tags faults -v -run '^TestFaults$$' ./internal/faults
 
 .PHONY: sim-all
-sim-all: ## Run every scenario of the simulator at the size that it is meant for: hours (SIM_FLAGS="--small" for minutes)
+sim-all: ## Run every scenario of the simulator at full size: hours (SIM_FLAGS="--small" for minutes)
 	@$(GO) build -o bin/ ./cmd/bizra-sim
 	@failed=; for f in sim/scenarios/*.yaml; do s=$$(basename $$f .yaml); echo "== $$s"; \
 		bin/bizra-sim --scenario $$s --html= $(SIM_FLAGS) || failed="$$failed $$s"; done; \
@@ -135,11 +135,9 @@ screenshots: ## Take the pictures of the pages for the documentation (needs chro
 	BIZRA_SCREENSHOTS='$(CURDIR)/docs/images' $(GO) test -count=1 -tags browser -run '^TestScreenshots$$' ./page
 
 .PHONY: race
-# On one processor, since the detector itself crashes otherwise: a timer's channel that has
-# expired is filled by whoever reads it, and two readers at once then share the one context that
-# a synctest bubble has for its timers (golang/go#78156). What happens before what, by which
-# races are found, is the same on one processor.
-race: ## Run the tests of what is concurrent under the race detector (needs a C compiler); RACEPART='1 3' takes a third of the packages
+# GOMAXPROCS=1 avoids a crash of the detector when two goroutines read an expired timer in a synctest bubble (golang/go#78156).
+# The detector still finds races, because it checks the happens-before order.
+race: ## Test the concurrent packages with the race detector (needs a C compiler); RACEPART='1 3' takes a third of the packages
 	CGO_ENABLED=1 GOMAXPROCS=1 $(GO) test -vet off -p $(RACE_PARALLEL) -race -timeout $(TEST_TIMEOUT) \
 		$$($(GO) list $(RACE_PACKAGES) | awk -v part='$(RACEPART)' 'split(part, p, " ") < 2 || NR % p[2] == p[1] % p[2]')
 
@@ -152,7 +150,7 @@ lint: ## Run golangci-lint and the determinism analyzer
 	$(GO) run ./internal/detlint ./fsm/... ./pci/...
 
 .PHONY: fmt
-fmt: ## Format the Go files as lint wants them
+fmt: ## Format the Go files
 	$(TOOL) golangci-lint fmt ./...
 
 .PHONY: fuzz
@@ -164,7 +162,7 @@ model: ## Check the model of attestation (needs spin and a C compiler)
 	tools/model.sh $(MODEL_CASES)
 
 .PHONY: processors
-processors: ## Compute the same log as amd64 v1, amd64 v3 and arm64 (needs qemu-user): the same bytes everywhere
+processors: ## Check that amd64 v1, amd64 v3 and arm64 compute the same bytes from a log (needs qemu-user)
 	@GO='$(GO)' tools/processors.sh
 
 .PHONY: openapi
@@ -200,7 +198,7 @@ bench-idle: build ## Measure the memory of voters that do nothing
 	bin/bench --bizra bin/bizra --etcd=false --only none
 
 .PHONY: bench-sim
-bench-sim: ## Simulate 10,000 nodes and more, and hold what is measured against its bounds (half an hour, 16 GiB); SIM_FLAGS='--only 20' for one
+bench-sim: ## Simulate 10,000 nodes and more, and compare the results with their limits (half an hour, 16 GiB); SIM_FLAGS='--only 20' for one
 	@mkdir -p bin
 	$(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra-sim
 	bin/bizra-sim yardsticks $(SIM_FLAGS)

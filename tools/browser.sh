@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Puts into bin/browser what drives the pages in a browser.
+# Installs the packages for the browser tests into bin/browser.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

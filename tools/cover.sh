@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures statement coverage of the whole: one line per package, lowest first, then the total. A statement is covered if any test runs it,
+# Measures statement coverage: one line per package, lowest first, then the total. A statement is covered if any test runs it,
 # of any package, in the test's own process or in one that the test started.
 # usage: tools/cover.sh PERCENT_MIN TIMEOUT PARALLEL
 # The profile stays in bin/cover.out: `go tool cover -html=bin/cover.out` shows it.

@@ -2,16 +2,16 @@
 # Runs every fuzz target of the module, one after the other.
 # usage: tools/fuzz.sh TIME [PART PARTS]
 #   TIME        per target, as go test -fuzztime takes it: 20s, 500x
-#   PART PARTS  not all packages: 1 4 for the first, the fifth, the ninth…
+#   PART PARTS  selects packages: 1 4 means the first, the fifth, the ninth…
 #
-# A failing target's input is written by go test under testdata/fuzz of its package;
-# commit it with the fix, and `go test` replays it for ever.
+# If a target fails, go test writes the input into testdata/fuzz of its package.
+# Commit it with the fix, so that `go test` repeats it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 GO=${GO:-go}
 fuzztime=${1:?usage: tools/fuzz.sh TIME [PART PARTS]}
 part=${2:-0} parts=${3:-1}
-# What a fuzzer has covered guides it, but every package must be compiled again for that. In a few seconds it is not worth the time.
+# Coverage guidance needs every package to be compiled again. For a run of a few seconds, that is not worth the time.
 guided=(-fuzz=.)
 [[ $fuzztime =~ ^[1-5]s$ ]] && guided=()
 
@@ -43,7 +43,7 @@ while IFS=$'\t' read -r package dir; do
 			continue
 		fi
 		# The engine sometimes reports its own deadline at the end of a run as a failure
-		# (go.dev/issue/75804). Only that, and only once, is tried again.
+		# (go.dev/issue/75804). Only that failure is retried, and only once.
 		if grep -q 'context deadline exceeded' "$log" && ! grep -q 'Failing input written' "$log" &&
 			run_target "$package" "$dir" "$name"; then
 			passed=$((passed + 1))

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Checks the model of attestation (docs/model) with spin, case by case, and prints what each
-# case searched and found. Fails if a case does not end as docs/model/README.md says it does.
-# usage: tools/model.sh [CASE...]     cases by their names; none means all
+# Checks the model of attestation (docs/model) with spin, and prints the result of each case.
+# Fails if a result differs from docs/model/README.md.
+# usage: tools/model.sh [CASE...]     names of cases; the default is all
 #
-# Needs spin and gcc; installs nothing. MODEL_MEMORY_MB bounds what one search may use.
+# Needs spin and gcc; installs nothing. MODEL_MEMORY_MB limits the memory of one search.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 memory_mb=${MODEL_MEMORY_MB:-2048}
@@ -41,7 +41,7 @@ search() {
 		./pan "${arguments[@]}" >pan.txt 2>&1) || true
 }
 
-# number FILE PATTERN: the first number that the extended pattern catches.
+# number FILE PATTERN: prints the first number that the regular expression captures.
 number() { sed -nE "s/$2/\1/p" "$1" | head -n 1; }
 
 # check NAME HOW EXPECTED SETTINGS

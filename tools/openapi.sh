@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Sends random requests to a running node and holds its answers against openapi.json, with schemathesis.
+# Sends random requests to a running node and compares its answers with openapi.json, with schemathesis.
 # usage: tools/openapi.sh [OPTION...]     options of `schemathesis run`, such as --seed 2 or --max-time 600
 #
 # Needs Python 3.10 or later. Installs schemathesis into bin/schemathesis if it is missing.

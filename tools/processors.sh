@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Runs what must give the same bytes on every processor (the tests named TestGolden… of the
-# state machine) as amd64 at its first and third level and as arm64, whichever of them this
-# machine is; the others run under qemu-user.
+# Runs the state machine's tests named TestGolden… on amd64 v1, amd64 v3 and arm64. They must give the same bytes on each.
+# qemu-user emulates the processors that this machine does not have.
 # usage: tools/processors.sh
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -34,7 +33,7 @@ run() {
 	fi
 	echo "processors: $arch $level ${*:-on its own}"
 	local output
-	# Not from the cache: it would not be this run that showed it. The tag leaves out the tests that need a
+	# A cached result would prove nothing about this processor. The tag leaves out the tests that need a
 	# store on disk, which takes longer to compile for each processor than all the rest.
 	output=$(GOOS=linux GOARCH=$arch GOAMD64=$level CGO_ENABLED=0 "$GO" test -tags processors -count=1 "${exec[@]}" -v -run '^TestGolden' "${packages[@]}" 2>&1) || {
 		echo "$output"

@@ -1,12 +1,12 @@
 /*
  * Seal, vote and certify: one origin, and the N-1 other regions, which may cosign its
- * checkpoints. README.md says what stands for what and why that is enough;
+ * checkpoints. README.md maps the model to the code, and says why it is enough.
  * tools/model.sh runs the model in every setting that is named here.
  *
- * Who fails:
+ * Faults:
  *   ORIGIN_LIES        the origin signs everything, and shows each region what it likes
  *   LYING_VOTERS=n     n of the other regions have cosigned everything
- *   SILENT_VOTERS=n    n of the other regions never say anything
+ *   SILENT_VOTERS=n    n of the other regions send nothing
  *   FAULTS=n           leader changes and restarts per region; any number if not given
  * Rules that can be switched off, to see that they are needed:
  *   NO_LOCK            a vote is cosigned before Raft has committed it
@@ -14,10 +14,10 @@
  *   NO_IDENTICAL       of two bodies of equal size only the roots are compared
  *   NO_SEAL            the origin signs what its leader holds, committed or not
  *   SMALL_QUORUM       a certificate needs 2N/3 regions instead of 2N/3+1
- * Questions to which the answer must be yes (the assertion must fail), or the model is empty:
+ * Reachability checks. Each assertion must fail, or the model proves nothing:
  *   REACH_CERTIFIED=n  is a ledger of n entries ever certified?
- *   REACH_LOST         does a region vote otherwise after a vote went with its leader?
- *   REACH_KEPT         is a vote cosigned that outlived the leader who proposed it?
+ *   REACH_LOST         does a region vote differently after a leader change lost its vote?
+ *   REACH_KEPT         is a vote cosigned after the leader that proposed it is gone?
  *   REACH_REFUSED      does a lock ever refuse a fork?
  * Size:
  *   DEPTH=n            entries that the ledger may have, 1 to 3
@@ -41,7 +41,7 @@
 
 /*
  * A history is a node in the tree of all ledgers of at most DEPTH entries, each "a" or "b":
- * 1 is the empty ledger, and 2h and 2h+1 are h with one entry more. It stands for a size and
+ * 1 is the empty ledger, and 2h and 2h+1 are h with one entry more. It represents a size and
  * a root. "Is a prefix of" is a shift; that shift is the RFC 6962 consistency proof.
  * The body of a checkpoint is a history and a claim about the state after it: right, or WRONG.
  */
@@ -56,7 +56,7 @@
 	(SIZE(late) >= SIZE(early) && (HISTORY(late) >> (SIZE(late) - SIZE(early))) == HISTORY(early))
 #define CONTRADICT(x, y) (SIZE(x) == SIZE(y) -> (x) != (y) : !(EXTENDS(x, y) || EXTENDS(y, x)))
 
-/* What Apply asks of a vote, given the body that is locked. */
+/* Apply's condition for a vote, given the locked body. */
 #ifdef NO_CONSISTENCY
 #define FOLLOWS(body, locked) true
 #else
@@ -78,10 +78,10 @@ bool published[BODIES]; /* signed by the origin, as a checkpoint */
 byte cosigned[BODIES];  /* a bit for each other region */
 
 #define COSIGNATURES(body) ((cosigned[body] & 1) + ((cosigned[body] >> 1) & 1) + ((cosigned[body] >> 2) & 1))
-/* A certificate exists from when its signatures exist: whoever finds them can make it. */
+/* A certificate exists as soon as its signatures do, because anybody can assemble it. */
 #define CERTIFIED(body) (published[body] && COSIGNATURES(body) >= QUORUM-1)
 
-/* P3, asked each time that a signature may have completed a certificate. */
+/* P3, checked each time that a signature may have completed a certificate. */
 inline check_certificates(body) {
 	if
 	:: CERTIFIED(body) ->
@@ -103,7 +103,7 @@ inline check_certificates(body) {
 	other = 0
 }
 
-/* For who reads a counterexample: the entries of the history as letters, and the claim. */
+/* Prints a history as letters, and the claim, for reading a counterexample. */
 mtype = { proposes, locks, refuses, cosigns, loses, keeps, commits, seals, signs, completes, contradicts };
 #define LETTER(body, i) ((i) > SIZE(body) -> '.' : 'a' + ((HISTORY(body) >> (SIZE(body) - (i))) & 1))
 inline say(what, body) {
@@ -119,22 +119,22 @@ inline say(what, body) {
 #define FAILS skip
 #endif
 
-/* Which checkpoints may a leader find? A liar's are all there from the beginning. */
+/* The checkpoints that a leader may find. Those of a liar all exist from the beginning. */
 #ifdef ORIGIN_LIES
 #define FOUND(body) true
 #else
 #define FOUND(body) published[body]
 #endif
-/* What Apply would refuse for its size alone is not proposed, and what is said not said again:
-   neither changes anything, and without them the search ends sooner. */
+/* A leader does not propose a vote that Apply would refuse for its size, and does not repeat a signature.
+   Neither would change anything, and the search ends sooner without them. */
 #define NEWS(body) (SIZE(body) >= SIZE(lock) && (body) != lock)
 #define UNSAID(body) ((cosigned[body] & mine) == 0)
 
 /* The leader proposes a vote for a checkpoint that it found. */
 #define VOTE(body) \
 	:: d_step { tail == NONE && FOUND(body) && NEWS(body) -> say(proposes, body); tail = body; AT_ONCE }
-/* Any voter that applied a vote cosigns it, now or at any later time. One that restarts before
-   it did has lost nothing but time: the step stays open to it and to every other voter. */
+/* Any voter that applied a vote cosigns it, now or at any later time. A restart before that
+   only delays the signature: this voter or any other can still make it. */
 #define COSIGN(body) \
 	:: d_step { body != NONE && UNSAID(body) -> cosign(body) }
 
@@ -159,22 +159,22 @@ inline cosign(body) {
 #define AT_ONCE
 #endif
 
-/* An honest region as a voter. Raft has put lock and record on a majority of its disks;
-   tail, a vote that is in the log of its leader but not yet committed, it may still lose. */
+/* An honest region that votes. Raft has stored lock and record on a majority of its disks.
+   tail is a vote that is in the leader's log but not yet committed, so it may still be lost. */
 proctype Voter(byte me) {
 	byte lock = EMPTY;     /* the body of this origin that Apply accepted last */
-	byte record[DEPTH];    /* by size from 1, what Apply accepted: may be cosigned ever after */
+	byte record[DEPTH];    /* the bodies that Apply accepted, by size from 1; they may be cosigned at any later time */
 	byte tail = NONE;
 	byte mine = 1 << (me-1);
 	byte other;
 #ifdef NO_LOCK
-	byte memory = EMPTY;   /* what its leader takes for locked */
+	byte memory = EMPTY;   /* the lock as its leader remembers it */
 #endif
 #ifdef FAULTS
 	byte faults = FAULTS;
 #endif
 #if defined(REACH_LOST) || defined(REACH_KEPT)
-	byte gone = NONE;      /* the vote that went with its leader, or outlived it */
+	byte gone = NONE;      /* the vote that was uncommitted when its leader failed */
 #endif
 
 end:
@@ -200,7 +200,7 @@ end:
 		fi;
 		tail = NONE
 	}
-	/* Its leader is gone, and a new one has the tail in its log or has not. */
+	/* Its leader fails. The new one may or may not have the tail in its log. */
 	:: atomic { MAY_FAIL && tail != NONE ->
 		FAILS;
 		if
@@ -248,7 +248,7 @@ end:
 	:: tail == NONE && SIZE(ledger) < DEPTH -> tail = 2*ledger + 1
 	:: d_step { tail != NONE -> say(commits, tail); ledger = tail; tail = NONE }
 	:: d_step { MAY_FAIL && tail != NONE -> FAILS; say(loses, tail); tail = NONE }
-	/* A bounded number of seals is not certified yet: here one. */
+	/* The number of uncertified seals is limited, here to one. */
 	:: d_step { seal != ledger && settled == seal -> say(seals, ledger); seal = ledger }
 	:: d_step { seal != EMPTY && !published[seal] -> say(signs, seal); published[seal] = true; check_certificates(seal) }
 	:: MAY_FAIL && seal != EMPTY && !published[seal] -> FAILS

@@ -1,4 +1,4 @@
-// Drives the pages as a person does. The tests of Go start it with a task and its parameters, as JSON, and fail if it does.
+// Drives the pages as a person does. The Go tests start it with a task and its parameters in JSON, and fail if it fails.
 import { spawnSync } from 'node:child_process'
 import axe from 'axe-core'
 import puppeteer from 'puppeteer-core'
@@ -26,7 +26,7 @@ async function dress(page, look) {
   await page.emulateMediaFeatures([{ name: 'prefers-color-scheme', value: scheme }, { name: 'prefers-reduced-motion', value: 'reduce' }])
 }
 
-// accessible runs axe-core on a page in every look.
+// accessible runs axe-core on a page in every colour scheme and size.
 async function accessible(page, name) {
   for (const look in looks) {
     await dress(page, look)
@@ -62,7 +62,7 @@ const tasks = {
     await until(page, '.none', 'No calls match')
     await page.goto(new URL('/activity', page.url()).href)
 
-    // With the keys only.
+    // With the keyboard only.
     await page.focus('.log tbody tr .cmd a')
     await page.keyboard.press('ArrowDown')
     await page.keyboard.press('Enter')

@@ -5,8 +5,8 @@ nodes: [eu-1, eu-2, eu-3]
 # again.
 founding: true
 
-# Nodes without a vote, which answer reads. The secret bizra-NAME contains the home of each, as `bizra federation invite` makes it. As many of
-# them run as the load needs.
+# Nodes without a vote, which answer reads. The secret bizra-NAME contains the home of each, as `bizra federation invite` makes it. Their number
+# follows the load.
 members:
   nodes: []
   min: 1
