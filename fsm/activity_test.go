@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// plainRoot is the root of RFC 6962 over chunks, from scratch.
+// plainRoot computes the RFC 6962 root of chunks from scratch.
 func plainRoot(chunks [][]byte) ledger.Hash {
 	if len(chunks) == 1 {
 		return sha256.Sum256(append([]byte{0}, chunks[0]...))
@@ -24,7 +24,7 @@ func plainRoot(chunks [][]byte) ledger.Hash {
 	return sha256.Sum256(append(append([]byte{1}, left[:]...), right[:]...))
 }
 
-// TestActivity sets and clears bits at random, and compares the root, the paths and what is stored with a plain map.
+// TestActivity sets and clears bits at random. It compares the root, the paths and the stored records with a plain map.
 func TestActivity(t *testing.T) {
 	most := 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -83,7 +83,7 @@ func TestActivity(t *testing.T) {
 	}
 }
 
-// TestNoncesAreBoundedAndComplete: whatever the times between entries, the replay window has every nonce that may count, and not many more.
+// TestNoncesAreBoundedAndComplete: for any times between entries, the replay window has every nonce that it needs, and not many more.
 func TestNoncesAreBoundedAndComplete(t *testing.T) {
 	const window = 1000
 	rotated := 0

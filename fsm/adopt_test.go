@@ -70,8 +70,7 @@ func TestAdoption(t *testing.T) {
 	if d := r.m.InForce(); d.Version != 2 || d.Digest() != next.Document.Digest() {
 		t.Fatalf("version %d is in force", d.Version)
 	}
-	// From the entry on, the old hash is refused and the new one named; what is sent again
-	// later names the one in force then.
+	// From this entry on, the old hash is refused, and the receipt names the new one. A later retry names the hash that is in force then.
 	stale := a.Sign("session.open", open("s2"), "")
 	refused := r.want(pci.RejectPolicyMismatch, stale)
 	hash := next.Document.Constitution.PolicyHash()
@@ -84,7 +83,7 @@ func TestAdoption(t *testing.T) {
 	if seen, err := r.view().Receipt(stale.Digest()); err != nil || seen.PolicyHash != hash {
 		t.Fatalf("read again: %+v, %v", seen, err)
 	}
-	// The new thresholds hold.
+	// The new thresholds apply.
 	a.PolicyHash = hash
 	r.want(pci.RejectIhsanBelowMin, a.Sign("session.open", open("s2"), "", func(d *pci.Draft) { d.IhsanScore = 0.955 }))
 	r.want(pci.Success, a.Sign("session.open", open("s2"), ""))
@@ -121,7 +120,7 @@ func TestAdoption(t *testing.T) {
 	}
 }
 
-// Each way in which an adoption is refused, by entry or without one.
+// Every reason for refusing an adoption, with or without an entry.
 func TestAdoptionRefused(t *testing.T) {
 	edited := func(change func(*federation.Document)) func(*testfed.Federation) *testfed.Federation {
 		return func(f *testfed.Federation) *testfed.Federation { return f.Next(change) }
@@ -184,19 +183,18 @@ func TestAdoptionRefused(t *testing.T) {
 			if r.m.InForce().Version != 1 || r.size() > before && !c.entry {
 				t.Fatal("a refused document changed something")
 			}
-			// As an ordinary proof it fares the same, but for the document, which is missing then.
+			// As an ordinary proof it gets the same result, except that the document is missing.
 			if again := r.submit(proof)[0]; again.Accepted() || again.HasEntry != c.entry {
 				t.Errorf("as an ordinary proof: %+v", again)
 			}
-			// The sound one is still taken, and what was refused re-executes without its document.
+			// The valid one is still accepted. The refused ones are re-executed without their documents.
 			r.adopt(sound(r.fed))
 			r.checked()
 		})
 	}
 }
 
-// A document is there for its own command only: else replicas that were restarted since, or
-// were given other documents, would decide otherwise than the rest.
+// A document is visible only to its own command. Otherwise, replicas that restarted or received other documents would decide differently.
 func TestADocumentIsThereForItsCommandOnly(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	next := r.fed.Next(testfed.Stricter)
@@ -220,7 +218,7 @@ func TestADocumentIsThereForItsCommandOnly(t *testing.T) {
 	r.adopt(next)
 }
 
-// What the constitution and the operators become, and that voters' addresses may change.
+// An adoption changes the constitution and the operators, and may change the addresses of voters.
 func TestAdoptionChangesOperators(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	old, retired := r.fed, r.fed.Operator("a", r.now)
@@ -255,7 +253,7 @@ func TestSeveralRegionsNeedAQuorum(t *testing.T) {
 	r.checked()
 }
 
-// A window that is made longer while a second of nonces is half forgotten leaves no half.
+// The window is made longer while some nonces of one second are already forgotten. That second must not stay incomplete.
 func TestAdoptionOfAnotherReplayWindow(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	a := r.registered("alice")
@@ -274,8 +272,7 @@ func TestAdoptionOfAnotherReplayWindow(t *testing.T) {
 	r.checked()
 }
 
-// Followers re-execute across an adoption only with the document, and only where it is a
-// version of their own.
+// A follower needs the document to re-execute an adoption, and the document must be a version of its own federation.
 func TestEntriesAcrossAnAdoption(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	first := r.fed
@@ -356,7 +353,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 			}
 		})
 	}
-	// All at once, an adoption in the middle of what is applied together.
+	// Apply everything in one call, with an adoption in the middle.
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func(digest [32]byte) ([]byte, bool) {
 		text, err := r.view().DocumentText(digest)
 		return text, err == nil
@@ -376,7 +373,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 	}
 }
 
-// A store whose documents were touched does not pass.
+// A store with altered documents fails the check.
 func TestCheckFindsATouchedDocument(t *testing.T) {
 	for _, prefix := range []byte{'B', 'F'} {
 		r := newRig(t, testfed.New(1, 3))

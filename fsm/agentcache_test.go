@@ -8,8 +8,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestWhatIsKeptOfSendersShowsNowhere gives the same proofs, a call each and all in one, to a machine that keeps agents decoded and to one
-// that is opened anew before each call: more agents than are kept, and one that is revoked and registered again between its own proofs.
+// TestWhatIsKeptOfSendersShowsNowhere compares a machine that caches agents with one that is reopened before each call. Both get the same
+// proofs, one for each call and all in one call. There are more agents than the cache holds, and one is revoked and registered again
+// between its own proofs.
 func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
 	fed := testfed.New(1, 3, testfed.Open)
 	kept, anew := newRig(t, fed), newRig(t, fed)

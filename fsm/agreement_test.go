@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestGateAgreesWithTheRegion submits random steps to a region and judges each with package gate before, as
-// `bizra constitution explain` does. What people are told must be what happens.
+// TestGateAgreesWithTheRegion judges random steps with package gate, as `bizra constitution explain` does, and then submits them to a
+// region. The results must agree.
 func TestGateAgreesWithTheRegion(t *testing.T) {
 	for name, edit := range map[string]func(*constitution.Constitution){
 		"default": func(*constitution.Constitution) {},
@@ -59,7 +59,7 @@ func TestGateAgreesWithTheRegion(t *testing.T) {
 	}
 }
 
-// random is the worker's next step, with effects, a declared type, words and a claim at random.
+// random returns the worker's next step, with random effects, type, words and claim.
 func (w *worker) random(r *rand.Rand) *pci.Envelope {
 	pick := func(values []string) string { return values[r.IntN(len(values))] }
 	more := []any{"operation_type", pick([]string{"read", "write", "execute", "unknown"}), "intent", pick([]string{"advance session", "go on"})}

@@ -19,8 +19,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestNoProofStopsApply sends proofs of every action with whatever a sender may choose: texts at their limits, numbers
-// at theirs, heads of other sessions, members left out. An error of Apply would stop every replica, and stop it again after each start.
+// TestNoProofStopsApply sends proofs of every action with any values that a sender can choose: texts and numbers at their limits, heads
+// of other sessions, missing members. An error of Apply would stop every replica, and stop it again after each start.
 func TestNoProofStopsApply(t *testing.T) {
 	words := func(d *federation.Document) { d.Constitution.Composite.Fidelity = constitution.FidelityOfWords }
 	feds := []*testfed.Federation{testfed.New(1, 1, testfed.DefaultRules, testfed.Market, testfed.Lenient),
@@ -74,7 +74,7 @@ func TestNoProofStopsApply(t *testing.T) {
 	}
 }
 
-// chooser draws what a sender may choose.
+// chooser draws the values that a sender can choose.
 type chooser struct {
 	rt      *rapid.T
 	r       *rig
@@ -116,7 +116,7 @@ func (c *chooser) proof() *pci.Envelope {
 	})
 }
 
-// head prefers the newest one, from which most steps lead on.
+// head usually returns the newest head, because most steps are valid from there.
 func (c *chooser) head() fsm.Receipt {
 	if rapid.IntRange(0, 3).Draw(c.rt, "any head") > 0 {
 		return c.heads[len(c.heads)-1]
@@ -124,7 +124,7 @@ func (c *chooser) head() fsm.Receipt {
 	return rapid.SampledFrom(c.heads).Draw(c.rt, "head")
 }
 
-// session is mostly that of the head.
+// session usually returns the session of the head.
 func (c *chooser) session() string {
 	return rapid.SampledFrom([]string{c.at.Session, c.at.Session, c.at.Session, c.at.Session, "s", "t", strings.Repeat("z", 128)}).Draw(c.rt, "session")
 }
@@ -133,7 +133,7 @@ func (c *chooser) agent() string {
 	return rapid.SampledFrom([]string{"alice", "alice", "bob", "boss", "nobody", "new", strings.Repeat("\\", 256)}).Draw(c.rt, "agent")
 }
 
-// text has at most so many bytes, of characters that need room in one form or another.
+// text returns a text of limited length, with characters that grow when they are escaped or encoded.
 func (c *chooser) text(most int) string {
 	unit := rapid.SampledFrom([]string{"x", "a b_", "\x01", "\"", "İ", "\u2028", "😀", "\u0345ß "}).Draw(c.rt, "text")
 	n := rapid.SampledFrom([]int{1, 1, 1, most / len(unit)}).Draw(c.rt, "long")

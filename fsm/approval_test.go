@@ -37,7 +37,7 @@ func (r *rig) owned(id, owner string, approver bool) *testfed.Sender {
 	return a
 }
 
-// discard is the agent's step into computing that wants an approval; "" names none.
+// discard is a step into computing that needs an approval. With "" it names none.
 func discard(a *testfed.Sender, session, head, approval string) *pci.Envelope {
 	more := []any{}
 	if approval != "" {
@@ -115,13 +115,13 @@ func TestApprovalIsUsed(t *testing.T) {
 	next := r.walk(alice, "t", "active").Head
 	refused(discard(alice, "t", next, callID(1)), "approval-spent")
 
-	// The same approval signed again, by a client that got no answer, does not reopen it; a new one does.
+	// A client that got no answer may sign the same approval again. That does not make it usable again; a new approval does.
 	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+minute, true), ""))
 	refused(discard(alice, "t", next, callID(1)), "approval-spent")
 	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+minute+1, true), ""))
 	r.want(pci.Success, discard(alice, "t", next, callID(1)))
 
-	// For a while, it may be used again and again.
+	// Until it expires, it may be used many times.
 	for _, id := range []string{"u", "v"} {
 		r.want(pci.Success, discard(alice, id, r.walk(alice, id, "active").Head, callID(2)))
 	}
@@ -131,7 +131,7 @@ func TestApprovalIsUsed(t *testing.T) {
 	refused(discard(alice, "w", head, callID(2)), "approval-expired")
 }
 
-// The newest approvals stay. A spent one makes way before an open one.
+// The newest approvals are kept. A spent one is dropped before an unused one.
 func TestApprovalsAreBounded(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3, testfed.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
@@ -148,9 +148,8 @@ func TestApprovalsAreBounded(t *testing.T) {
 	}
 }
 
-// TestApprovalIsSpentOnce submits steps that use the same approvals in any order, in any batches, and again as retries, to
-// a replica that restarts now and then. Each approval for once is used by one step, and whoever re-executes the ledger
-// comes to the same state.
+// TestApprovalIsSpentOnce submits steps that use the same approvals, in any order, in any batches and as retries. The replica restarts
+// now and then. Only one step may use a single-use approval, and re-executing the ledger must give the same state.
 func TestApprovalIsSpentOnce(t *testing.T) {
 	retried, spent := 0, 0
 	rapid.Check(t, func(rt *rapid.T) {

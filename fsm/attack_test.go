@@ -48,8 +48,7 @@ func newCountingRig(t *testing.T, fed *testfed.Federation) (*rig, *countingStore
 	return r, counting
 }
 
-// A read that fails is this replica's fault: to refuse the proof instead would be another
-// outcome than the other replicas'.
+// A failed read must stop this replica. If it refused the proof instead, its outcome would differ from that of the other replicas.
 func TestFailedReadsStopTheReplica(t *testing.T) {
 	for _, prefix := range []string{"Sagent/", "Skey/", "Sspent/", "Svoters", "N"} {
 		r, counting := newCountingRig(t, testfed.New(1, 3, testfed.Open))
@@ -64,8 +63,7 @@ func TestFailedReadsStopTheReplica(t *testing.T) {
 	}
 }
 
-// Where the entries of a peer are undone, the document that they named is too: the next
-// peer's first entry must be a genesis again.
+// Undoing a peer's entries also undoes the document that they named. The next peer's first entry must be a genesis again.
 func TestUndoneGenesisLeavesNothing(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	r.registered("alice")
@@ -98,7 +96,7 @@ func TestVotersKeysAreNobodyElses(t *testing.T) {
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("y", hexKey("new-voter"), "acme")), "key-taken")
 }
 
-// Damage that leaves the root of the commitment, or what the ledger says, as they are.
+// This damage does not change the root of the commitment, or does not change the ledger.
 func TestDamageBelowTheRootsIsFound(t *testing.T) {
 	for _, prefix := range []string{"T", "R"} {
 		r := newRig(t, testfed.New(1, 3))
@@ -174,8 +172,7 @@ func (r *rig) m0(head string) string {
 	return ""
 }
 
-// A refused rollback is not limited in number beyond RATE_LIMITED, so what it costs every
-// voter must not grow with the session.
+// Only RATE_LIMITED limits the number of refused rollbacks, so the cost of one must not grow with the session.
 func TestRollbackToNowhereIsCheap(t *testing.T) {
 	const steps = 256 // that are looked at
 	r, counting := newCountingRig(t, testfed.New(1, 3, testfed.Lenient))

@@ -235,7 +235,7 @@ func TestEvidenceStopsVotesForTheOriginOnly(t *testing.T) {
 	}
 }
 
-// seal makes an entry and seals it; nil where the region may not seal.
+// seal makes an entry and seals it. It returns nil if the region may not seal.
 func (r *rig) seal(id string) *fsm.Seal {
 	r.t.Helper()
 	r.registered(id)
@@ -277,7 +277,7 @@ func TestAtMostFourSealsAreUncertified(t *testing.T) {
 	}
 }
 
-// TestWithheldSealsSayWhatTheStateIs: while no more seals may be made, replicas still note what one would say.
+// TestWithheldSealsSayWhatTheStateIs: while no more seals may be made, replicas still compute the content of one.
 func TestWithheldSealsSayWhatTheStateIs(t *testing.T) {
 	r := newRig(t, testfed.New(4, 3))
 	var last *fsm.Seal
@@ -369,7 +369,7 @@ func TestCertifyCoversAllBefore(t *testing.T) {
 	}
 }
 
-// TestFollowerKeepsCertificates: a replica outside Raft takes them up by the same rules.
+// TestFollowerKeepsCertificates: a replica outside Raft stores certificates by the same rules.
 func TestFollowerKeepsCertificates(t *testing.T) {
 	fed := testfed.New(4, 3)
 	r := newRig(t, fed)
@@ -421,8 +421,8 @@ func attested(r *rig) {
 	r.attest(fsm.EncodeEvidence("b", o.evidence(fork, 10, 20)), "")
 }
 
-// TestAttestationIsNoEntry: what regions say to each other moves neither ledger nor commitment,
-// and fsck, which goes by the entries alone, does not miss it.
+// TestAttestationIsNoEntry: votes and certificates change neither the ledger nor the commitment. fsck, which uses only the entries,
+// passes without them.
 func TestAttestationIsNoEntry(t *testing.T) {
 	fed := testfed.New(4, 3)
 	plain, r := newRig(t, fed), newRig(t, fed)
@@ -494,7 +494,7 @@ func TestAttestationOfAnotherVersionStops(t *testing.T) {
 	}
 }
 
-// FuzzAttestCommand: whatever a command carries, replicas go on alike.
+// FuzzAttestCommand: replicas agree after any command.
 func FuzzAttestCommand(f *testing.F) {
 	fed := testfed.New(4, 1)
 	f.Add(uint8(0), "b", int64(1), []byte("test/b\n"), []byte{})
@@ -524,8 +524,7 @@ func FuzzAttestCommand(f *testing.F) {
 	})
 }
 
-// TestSealsOfAnEarlierDocumentDoNotWait: nobody can certify them any more, and the next one's
-// certificate covers them.
+// TestSealsOfAnEarlierDocumentDoNotWait: such seals can no longer be certified. A certificate under the next document covers them.
 func TestSealsOfAnEarlierDocumentDoNotWait(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	for i := range fsm.UncertifiedSealsMax {

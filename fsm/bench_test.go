@@ -15,9 +15,9 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// BenchmarkApply applies batches of 64 proofs under the default constitution, on either store, with a
-// seal every 4,096 proofs: proofs that open sessions, and steps of 64 sessions by 8 agents, which go through every
-// layer. cpu-ns/proof is the processor time that one costs; signatures are the leader's.
+// BenchmarkApply applies batches of 64 proofs under the default constitution, on both stores, with a seal every 4,096 proofs. The proofs
+// either open sessions, or are steps of 64 sessions by 8 agents, which pass through every layer. cpu-ns/proof is the processor time of
+// one proof, without verifying its signature.
 func BenchmarkApply(b *testing.B) {
 	for _, on := range []struct {
 		name string
@@ -124,7 +124,7 @@ func (r *applyBench) apply(sign func(i int) *pci.Envelope, took func(i int, rec 
 	r.b.StartTimer()
 }
 
-// processorTime returns what has been used so far. That of the process includes the garbage collector and the store's compactions.
+// processorTime returns the processor time used so far. For the process, it includes garbage collection and the store's compactions.
 func processorTime(b *testing.B, who int) time.Duration {
 	b.Helper()
 	var u syscall.Rusage

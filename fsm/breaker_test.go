@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// worker is an agent with a session of its own that succeeds and fails as it is told.
+// worker is an agent with its own session. The test decides whether its steps succeed.
 type worker struct {
 	*testfed.Sender
 	r    *rig
@@ -48,14 +48,14 @@ func (w *worker) good(change ...func(*pci.Draft)) fsm.Receipt {
 	return rec
 }
 
-// bad has FATE refuse.
+// bad takes a step that FATE refuses.
 func (w *worker) bad() fsm.Receipt {
 	w.r.t.Helper()
 	w.NowMillis = w.r.now
 	return w.r.submit(w.Sign("session.transition", to("of-"+w.AgentID, "active", "meta", map[string]any{"ethics_violation": true}), w.head))[0]
 }
 
-// TestMeasuredSNR recomputes it beside the machine.
+// TestMeasuredSNR compares the machine's measured SNR with its own calculation.
 func TestMeasuredSNR(t *testing.T) {
 	r := newRig(t, law("version: 3\nbreaker: {throttle_below: 0, mute_below: 0}"))
 	w := r.worker("alice")
@@ -75,7 +75,7 @@ func TestMeasuredSNR(t *testing.T) {
 		observe(0)
 		check(w.bad(), 1)
 	}
-	// What tells nothing of the work does not count.
+	// Proofs that say nothing about the quality of the work do not count.
 	for _, env := range []*pci.Envelope{
 		w.Sign("session.transition", to("of-alice", "active"), strings.Repeat("a", 64)),                           // STATE
 		w.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "bob"}, ""),                              // ROLE
@@ -86,7 +86,7 @@ func TestMeasuredSNR(t *testing.T) {
 	observe(0)
 	limit := measured + 0.1
 	check(w.bad(), limit) // the 20th
-	// From here on a claim is held against the record.
+	// From here on, claims are compared with the agent's record.
 	refused := r.want(pci.RejectSNRBelowMin, w.sign(snr(0.95)))
 	check(refused, limit) // which does not count against it
 	wantReason(t, refused, "snr-above-measured")
@@ -102,7 +102,7 @@ func TestMeasuredSNR(t *testing.T) {
 	if enough%60_000 != 0 || enough <= r.now {
 		t.Fatalf("enough from %d, now %d", enough, r.now)
 	}
-	// The failure since has cost a little more: ask again, and be there just before and just in time.
+	// That refusal has lengthened the wait. Ask again, then submit just before its end and at its end.
 	enough = int64(r.want(pci.RejectSNRBelowMin, w.sign(snr(0.95))).Agent.EnoughFrom)
 	r.now = enough - 1
 	r.want(pci.RejectSNRBelowMin, w.sign(snr(0.95)))
@@ -119,8 +119,8 @@ func TestMeasuredSNR(t *testing.T) {
 	check(w.good(), min(1, measured+0.1))
 }
 
-// TestClaimAdviceCanBeFollowed takes an agent whose record supports no claim that could pass: the receipt must
-// not lead it into failures that only lengthen the wait.
+// TestClaimAdviceCanBeFollowed uses an agent whose record supports no claim that could pass. The receipt must not advise attempts that
+// fail and only lengthen the wait.
 func TestClaimAdviceCanBeFollowed(t *testing.T) {
 	const patient = "version: 3\nbreaker: {after: 1000}\n"
 	for name, c := range map[string]struct {
@@ -184,7 +184,7 @@ func TestBreakerThrottlesMutesAndTriesAgain(t *testing.T) {
 	if acts > 6 || acts < 4 {
 		t.Errorf("throttled at the %dth failure in a row", acts)
 	}
-	// Throttled it has six entries a minute, and is told when the next one is.
+	// A throttled agent gets six entries a minute. The receipt says when the next one is allowed.
 	r.now = (r.now/60_000 + 1) * 60_000
 	for i := range 6 {
 		if rec = w.bad(); !rec.HasEntry {
@@ -228,7 +228,7 @@ func TestBreakerThrottlesMutesAndTriesAgain(t *testing.T) {
 	}
 }
 
-// checkBreakers reads the decisions from the ledger, and has it re-executed.
+// checkBreakers reads the decisions from the ledger, and re-executes the ledger.
 func (r *rig) checkBreakers(want string) {
 	r.t.Helper()
 	var steps []string
@@ -257,7 +257,7 @@ func (r *rig) checkBreakers(want string) {
 	}
 }
 
-// TestReputation recomputes it from a unit of the test's own.
+// TestReputation compares the reputation with that of a separate NTU unit.
 func TestReputation(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3, testfed.Lenient))
 	w := r.worker("alice")
@@ -290,8 +290,8 @@ func TestReputation(t *testing.T) {
 	}
 }
 
-// TestNobodyIsLockedOut has an agent fail and wait at random, and then only succeed: it is clear again
-// within a bounded number of steps and hours.
+// TestNobodyIsLockedOut makes an agent fail and wait at random, and then only succeed. Its breaker must be clear again within a bounded
+// number of steps and hours.
 func TestNobodyIsLockedOut(t *testing.T) {
 	muted := 0
 	rapid.Check(t, func(rt *rapid.T) {
@@ -329,7 +329,7 @@ func TestNobodyIsLockedOut(t *testing.T) {
 	}
 }
 
-// TestForgedDecisionsAreRefused re-executes ledgers in which a decision is missing, early, or another.
+// TestForgedDecisionsAreRefused re-executes ledgers in which a decision is missing, early or altered.
 func TestForgedDecisionsAreRefused(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	w := r.worker("alice")
@@ -388,7 +388,7 @@ func TestForgedDecisionsAreRefused(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// One that comes a failure too soon.
+	// This decision comes one failure too early.
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true }})
 	if err != nil {
 		t.Fatal(err)
@@ -398,7 +398,7 @@ func TestForgedDecisionsAreRefused(t *testing.T) {
 	}
 }
 
-// entry is what an accepted proof's entry may look like to who forges one.
+// entry forges the entry of an accepted proof.
 func (w *worker) entry(env *pci.Envelope, index int64) []byte {
 	e := fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: index, TimeMillis: w.r.now, Envelope: env,
 		Outcome: fsm.Outcome{Proof: outcome.Proof{Details: outcome.Details{Session: "of-" + w.AgentID, State: "active", Head: strings.Repeat("0", 64)}}}}

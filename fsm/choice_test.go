@@ -20,7 +20,7 @@ func endorse(fed *testfed.Federation, v federation.Vote, regions ...string) (lis
 	return list
 }
 
-// TestStepsTowardsADocument: each step is an entry only if it follows from those before, and whoever executes the ledger again gets the same.
+// TestStepsTowardsADocument: a step becomes an entry only if the previous steps allow it. Re-executing the ledger gives the same result.
 func TestStepsTowardsADocument(t *testing.T) {
 	r := newRig(t, testfed.New(4, 1))
 	fed, next, other := r.fed, r.fed.Next(testfed.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })

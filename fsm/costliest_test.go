@@ -19,18 +19,18 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// worst is the most expensive proof of its kind that the limits of form let pass.
+// worst is the most expensive proof of one kind within the limits of its form.
 type worst struct {
 	name string
 	law  func(*federation.Document)
 	sign func(r *rig, a *testfed.Sender, id string) *pci.Envelope // for a session of that id, after what it needs
 	code pci.Code
-	// What Apply may take of the store at most, right after a start; 0: usualReads and usualBytes.
+	// The most that Apply may read from the store, right after a start. 0 means usualReads and usualBytes.
 	reads int
 	bytes int // written beside the envelope
 }
 
-// What every proof may take. An ordinary step reads 7 records and writes 16, which have 2 KB beside its envelope.
+// The limits for every proof. An ordinary step reads 7 records and writes 16, which have 2 KB without its envelope.
 const (
 	usualReads  = 12
 	usualWrites = 20
@@ -60,7 +60,7 @@ func byWords(d *federation.Document) {
 	d.Constitution.Composite.Fidelity = constitution.FidelityOfWords
 }
 
-// manyEffects are as many as a step may have.
+// manyEffects returns the largest number of effects that a step may have.
 func manyEffects() []any {
 	var all []effect.Effect
 	for _, where := range effect.Places() {
@@ -94,7 +94,7 @@ func crowded(id string) map[string]any {
 	return d
 }
 
-// branched takes a crowded session to as many tips as it may have, less some, and returns them. Each has a budget.
+// branched gives a crowded session almost the largest number of tips, and returns them. Each has a budget.
 func branched(r *rig, a *testfed.Sender, id string, less int) []string {
 	head := r.want(pci.Success, a.Sign("session.open", crowded(id), "")).Head
 	for _, state := range []string{"active", "computing"} {
@@ -212,7 +212,7 @@ func (w *worst) prepared(t testing.TB, st store.Store) (*rig, *testfed.Sender) {
 	return r, alice
 }
 
-// TestCostliestProofs counts what the most expensive proof of each kind takes of the store.
+// TestCostliestProofs counts the reads and writes of the most expensive proof of each kind.
 func TestCostliestProofs(t *testing.T) {
 	for _, w := range costliest() {
 		t.Run(w.name, func(t *testing.T) {
@@ -230,7 +230,7 @@ func TestCostliestProofs(t *testing.T) {
 	}
 }
 
-// BenchmarkCostliestProofs prints what Apply takes for each of them: `go test ./fsm -run ^$ -bench CostliestProofs -benchtime 50x`.
+// BenchmarkCostliestProofs prints the time of Apply for each of them: `go test ./fsm -run ^$ -bench CostliestProofs -benchtime 50x`.
 func BenchmarkCostliestProofs(b *testing.B) {
 	for _, w := range costliest() {
 		b.Run(strings.ReplaceAll(w.name, " ", "-"), func(b *testing.B) {

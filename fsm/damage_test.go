@@ -89,11 +89,11 @@ func everyRecord(tb testing.TB) (fed *testfed.Federation, records []store.Write)
 	return fed, records
 }
 
-// later is when the machine goes on with a damaged store: two hours on.
+// later is the time at which the machine continues with a damaged store, two hours after the start.
 const later = 7_200_000
 
-// FuzzDamagedRecord puts anything in the place of any record of a store. Whatever it is, the machine that opens it, checks it,
-// reads from it and goes on with it says what is wrong, or goes on; it does not panic.
+// FuzzDamagedRecord replaces any record of a store with any bytes. The machine then opens, checks, reads and changes the store. It may
+// return errors, but must not panic.
 func FuzzDamagedRecord(f *testing.F) {
 	fed, records := everyRecord(f)
 	kinds := map[byte]bool{}
@@ -131,7 +131,7 @@ func FuzzDamagedRecord(f *testing.F) {
 	})
 }
 
-// readAll asks for everything that a node shows; errors are answers.
+// readAll reads everything that a node shows. It ignores errors.
 func readAll(m *fsm.Machine) {
 	v, err := m.View()
 	if err != nil {
@@ -170,7 +170,7 @@ func readAll(m *fsm.Machine) {
 	_, _ = m.ProveCertified("s")
 }
 
-// TestDamagedRowGivesNoReceipt: where a row leads to another entry, nobody is given that entry's receipt for his own proof.
+// TestDamagedRowGivesNoReceipt: if a row points to another entry, the sender of a proof must not get that entry's receipt.
 func TestDamagedRowGivesNoReceipt(t *testing.T) {
 	const damaged = 1024 // entries in complete groups; the genesis is the first
 	r := newRig(t, testfed.New(1, 3, testfed.Open))

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestProofsAreDecodedOnce: a leader's machine takes over the proofs that the leader has decoded. It does so only if they are exactly
-// those of the command: replicas that decode the command must come to the same.
+// TestProofsAreDecodedOnce: the leader's machine reuses the proofs that the leader has decoded, but only if they are exactly those of the
+// command. Replicas that decode the command must get the same result.
 func TestProofsAreDecodedOnce(t *testing.T) {
 	const proofs = 64
 	agent := testfed.New(1, 1, testfed.Open).Agent("agent", start)

@@ -25,7 +25,7 @@ func elevated(more ...any) map[string]any {
 	return data
 }
 
-// TestElevateAPattern: a pattern passes the gates like any proof, and is an entry that moves nothing.
+// TestElevateAPattern: a pattern passes the gates like any proof. Its entry changes no state.
 func TestElevateAPattern(t *testing.T) {
 	fed := testfed.New(1, 3)
 	r := newRig(t, fed)
@@ -65,7 +65,7 @@ func TestElevateAPattern(t *testing.T) {
 	}
 }
 
-// TestElevatedPatternIsNoOutcome: elevating says nothing of how well an agent works.
+// TestElevatedPatternIsNoOutcome: elevating a pattern does not count for the agent's reputation.
 func TestElevatedPatternIsNoOutcome(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	a := r.registered("alice")

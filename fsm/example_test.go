@@ -13,12 +13,11 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// example is one block of the worked example: what it shows, and the line above it.
+// example is one block of the worked example, with the line above it.
 type example struct{ under, text string }
 
-// TestWorkedExample recomputes every line of the worked example in docs/protocol.md.
-// It also pins the formats of the state version: a change that moves a byte fails here.
-// UPDATE_DOCS=1 writes the blocks anew.
+// TestWorkedExample recomputes every line of the worked example in docs/protocol.md. It also pins the formats of the state version: it
+// fails if a byte changes. UPDATE_DOCS=1 rewrites the blocks.
 func TestWorkedExample(t *testing.T) {
 	const path = "../docs/protocol.md"
 	page, err := os.ReadFile(path)
@@ -75,7 +74,7 @@ func workedExample(t *testing.T) []example {
 	}
 }
 
-// TestGovernanceNumbers holds the defaults that docs/governance.md names against the constitution's.
+// TestGovernanceNumbers compares the defaults in docs/governance.md with those of the constitution.
 func TestGovernanceNumbers(t *testing.T) {
 	doc, err := os.ReadFile("../docs/governance.md")
 	if err != nil {
@@ -100,7 +99,7 @@ func TestGovernanceNumbers(t *testing.T) {
 	}
 }
 
-// TestProtocolTables holds the tables of docs/protocol.md against the code.
+// TestProtocolTables compares the tables of docs/protocol.md with the code.
 func TestProtocolTables(t *testing.T) {
 	doc, err := os.ReadFile("../docs/protocol.md")
 	if err != nil {

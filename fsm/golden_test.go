@@ -29,12 +29,10 @@ const (
 	goldenSeed     = 7369
 )
 
-// TestGoldenCommands applies two logs of 10,000 mixed commands, one of a region without a market and one of a region that has
-// one. The log, what every proof in it was answered, the ledger and the
-// state commitment are the same on every processor: `make processors` runs it for amd64 at two levels and for arm64.
-//
-// The log is made while it is applied, since a step names the head that it builds on. So a difference in the first line that
-// differs, not only in the last, tells where two processors part.
+// TestGoldenCommands applies two logs of 10,000 mixed commands, one for a region with a market and one without. The log, the receipts,
+// the ledger and the state commitment must be the same on every processor. `make processors` runs it for two levels of amd64 and for
+// arm64. The log is generated while it is applied, because a step names the head that it builds on. So the first line that differs shows
+// where two processors diverge.
 func TestGoldenCommands(t *testing.T) {
 	met := []pci.Code{pci.RejectSchema, pci.RejectNonceReplay, pci.RejectTimestampStale, pci.RejectIhsanBelowMin,
 		pci.RejectSNRBelowMin, pci.RejectPolicyMismatch, pci.RejectStateMismatch, pci.RejectRoleViolation, pci.RejectInvariantFailed,
@@ -53,7 +51,7 @@ func TestGoldenCommands(t *testing.T) {
 	})
 }
 
-// check makes the log, and holds what came of it against the file.
+// check generates the log, and compares the results with the file.
 func (g *golden) check(t *testing.T, file string, met []pci.Code) {
 	for g.commands < goldenCommands {
 		g.next()
@@ -89,7 +87,7 @@ func (g *golden) check(t *testing.T, file string, met []pci.Code) {
 	}
 }
 
-// goldenRulings are the reasons of the rules that the log must meet.
+// goldenRulings are the reasons of the rules that the log must trigger.
 var goldenRulings = []string{"fate-rule-denies", "effects-missing", "approval-unknown", "approval-expired", "approval-spent"}
 
 // golden makes the log from a seed and applies it.
@@ -213,7 +211,7 @@ func (g *golden) next() {
 	}
 }
 
-// operate does what only an operator may, with some that it may not.
+// operate makes an operator's action. Some of them are invalid.
 func (g *golden) operate() {
 	g.operator.NowMillis = g.r.now
 	voter := map[string]any{"region": "a", "op": "add", "name": fmt.Sprintf("n%d", g.commands),
@@ -250,7 +248,7 @@ func (g *golden) operate() {
 // call is the id of one of a few calls, so that some of them are approved.
 func (g *golden) call() string { return strings.Repeat(fmt.Sprintf("%02x", g.dice(2)), 32) }
 
-// judged gives a step into computing effects, of which some are denied and some want an approval.
+// judged gives a step into computing some effects. Some are denied, and some need an approval.
 func (g *golden) judged(d map[string]any) {
 	switch g.dice(12) {
 	case 0:
@@ -264,7 +262,7 @@ func (g *golden) judged(d map[string]any) {
 	}
 }
 
-// flood is an agent that is refused more often than a minute allows.
+// flood makes an agent exceed its limit of refusals in a minute.
 func (g *golden) flood() {
 	a := pick(g, g.agents[:2])
 	a.NowMillis = g.r.now
@@ -275,7 +273,7 @@ func (g *golden) flood() {
 	g.submit(batch...)
 }
 
-// proof makes one proof of an agent; most of them are steps that stand a chance.
+// proof makes one proof of an agent. Most are steps that can be accepted.
 func (g *golden) proof() *pci.Envelope {
 	who := 2 + g.dice(len(g.agents)-2)
 	a := g.agents[who]
@@ -355,7 +353,7 @@ func (g *golden) open(a *testfed.Sender, change func(*pci.Draft)) *pci.Envelope 
 	return a.Sign("session.open", open(id, others...), "", change)
 }
 
-// fault is what is wrong with a proof's envelope, mostly nothing.
+// fault returns a defect for a proof's envelope. Usually there is none.
 func (g *golden) fault() func(*pci.Draft) {
 	score := func() float64 { return float64(g.dice(1001)) / 1000 }
 	if !g.careless {
@@ -383,11 +381,11 @@ func (g *golden) fault() func(*pci.Draft) {
 	}
 }
 
-// transition is a step with what the governance layers look at.
+// transition makes a step with the members that the governance layers read.
 func (g *golden) transition(id string, at goldenTip) map[string]any {
 	next := "active"
 	if ways := at.state.Successors(); len(ways) > 0 {
-		// The last ways are out of the session, or to failure, which is held against the agent.
+		// The last choices end the session or fail, which counts against the agent.
 		way := ways[min(g.dice(2*len(ways)), g.dice(len(ways)))]
 		if way == session.Failed && !g.careless && g.dice(10) > 0 {
 			way = ways[0]
@@ -451,7 +449,7 @@ func (g *golden) text() string {
 	return string(b)
 }
 
-// summary is what the golden file holds.
+// summary is the content of the golden file.
 func (g *golden) summary() string {
 	state, err := g.r.m.StateRoot()
 	if err != nil {

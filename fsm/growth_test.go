@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// metered counts what is read from a store and written to it.
+// metered counts the reads and writes of a store.
 type metered struct {
 	store.Store
 	reads, steps, writes, bytes int // keys asked for, keys passed by scans, keys and bytes written
@@ -57,7 +57,7 @@ func (s *meteredSnapshot) Scan(lower, upper []byte, visit func(key, value []byte
 	return s.m.scan(s.Snapshot, lower, upper, visit)
 }
 
-// cost is what something took of a store.
+// cost is the reads and writes of one operation.
 type cost struct{ reads, steps, writes, bytes int }
 
 func (m *metered) cost(of func()) cost {
@@ -66,7 +66,7 @@ func (m *metered) cost(of func()) cost {
 	return cost{m.reads, m.steps, m.writes, m.bytes}
 }
 
-// growing is a ledger that is filled with proofs a second of log time apart, each of a session of its own.
+// growing is a ledger with one proof for each second of log time. Each proof has its own session.
 type growing struct {
 	*rig
 	st     *metered
@@ -92,7 +92,7 @@ func (g *growing) fill(until int64) {
 	g.sealed()
 }
 
-// costs is what the things that happen all the time take with the ledger as it is.
+// costs returns the costs of the frequent operations at the ledger's current size.
 func (g *growing) costs() map[string]cost {
 	proofs := func() {
 		for range 16 {
@@ -123,8 +123,8 @@ func (g *growing) costs() map[string]cost {
 	return costs
 }
 
-// TestCostsDoNotGrowWithTheLedger: with ten times as many entries and sessions nothing that happens all the time reads or writes
-// ten times as much. What it may take more is the depth of two trees: three levels more, where a path had four of its own.
+// TestCostsDoNotGrowWithTheLedger: with ten times as many entries and sessions, frequent operations must not read or write ten times as
+// much. They may only pay for the depth of two trees, which have three more levels.
 func TestCostsDoNotGrowWithTheLedger(t *testing.T) {
 	const small, large, levels = 600, 6000, 2.0
 	g := &growing{st: &metered{Store: store.NewMemory()}}

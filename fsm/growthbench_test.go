@@ -28,8 +28,9 @@ const (
 	growthWindow   = 100_000 // entries over which a cost is measured, at most
 )
 
-// BenchmarkApplyGrowth fills a ledger on disk with BIZRA_OPERATIONS proofs and prints what each of them costs as it grows: the processor time
-// of the process, compactions and garbage collection included, without that of signing. It also prints how long the machine takes to start.
+// BenchmarkApplyGrowth fills a ledger on disk with BIZRA_OPERATIONS proofs, and prints the cost of a proof as the ledger grows. The cost
+// is the processor time of the process, with compactions and garbage collection but without signing. It also prints how long the machine
+// takes to start.
 func BenchmarkApplyGrowth(b *testing.B) {
 	entries := growthEntries
 	if text := os.Getenv("BIZRA_OPERATIONS"); text != "" {
@@ -80,7 +81,7 @@ func (g *applyGrowth) measure(size int64) {
 	fmt.Fprintf(os.Stderr, "entries %d to %d: %v each, %v to start\n", from, g.m.Size(), each, processorTime(g.b, syscall.RUSAGE_SELF)-stopped)
 }
 
-// round opens sessions and leads them to the end of their steps.
+// round opens sessions and runs all their steps.
 func (g *applyGrowth) round() {
 	g.rounds++
 	ids, heads := make([]string, growthSessions), make([]string, growthSessions)

@@ -13,7 +13,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestRegionThatJoinsIsBoundByOthers: a region that joins votes only after it took over what others are bound to, and only for what extends that.
+// TestRegionThatJoinsIsBoundByOthers: a new region votes only after it has taken over the locks of the others, and only for checkpoints
+// that extend them.
 func TestRegionThatJoinsIsBoundByOthers(t *testing.T) {
 	fed := testfed.New(4, 3, testfed.Later(2), func(d *federation.Document) { d.Regions[0].Generation = 2 })
 	o, fork := newOrigin(t, fed, 40, 40, ""), newOrigin(t, fed, 40, 5, "'")
@@ -43,7 +44,7 @@ func TestRegionThatJoinsIsBoundByOthers(t *testing.T) {
 	r.attest(fsm.EncodeVote("b", 2, o.at(30), o.proof(20, 30)), "")
 	r.checked()
 
-	// Two versions of the ledger bind for ever.
+	// Locks on two forks of a ledger never go away.
 	r = newRig(t, fed)
 	r.attest(fsm.EncodeTakeLocks(2, [][]byte{o.at(10, before), fork.at(10, before)}), "")
 	for _, l := range []*origin{o, fork} {

@@ -20,8 +20,8 @@ func (r *rig) setClocks(millis int64, agents ...*testfed.Sender) {
 	}
 }
 
-// TestARegionWhoseClocksWereAhead: all clocks are a year ahead for one proof, as after a start before the time is synchronised.
-// The region serves again as soon as they are right, and log time goes on.
+// TestARegionWhoseClocksWereAhead: all clocks are a year ahead for one proof, as after a start before the time is synchronised. The
+// region serves again as soon as they are right, and log time still advances.
 func TestARegionWhoseClocksWereAhead(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	a, operator := r.registered("alice"), r.fed.Operator("a", r.now)
@@ -108,8 +108,8 @@ func TestAnApprovalEndsByTheClocks(t *testing.T) {
 	r.checked()
 }
 
-// TestLogTimeWhateverTheClocksDo sets the clocks at random. A proof with the region's time is always taken; log time never goes back, is never behind the
-// leader's clock, and follows from the entries.
+// TestLogTimeWhateverTheClocksDo sets the clocks at random. A proof with the region's time is always accepted. Log time never goes back,
+// is never behind the leader's clock, and can be derived from the entries.
 func TestLogTimeWhateverTheClocksDo(t *testing.T) {
 	ahead := 0
 	rapid.Check(t, func(rt *rapid.T) {

@@ -15,7 +15,7 @@ import (
 
 const start = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
 
-// rig is a founded machine and a clock of its own.
+// rig is a founded machine with its own clock.
 type rig struct {
 	t     testing.TB
 	fed   *testfed.Federation

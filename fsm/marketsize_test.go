@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// TestAnEpochFitsOneCommit: in the worst epoch every record of the fullest market changes. Each is written once and stands once
-// among what the commitment does not cover yet; beside them a proof's own writes are small.
+// TestAnEpochFitsOneCommit: in the worst epoch, every record of the largest market changes. Each is written once, and marked once as
+// pending for the commitment. A proof's own writes are small in comparison.
 func TestAnEpochFitsOneCommit(t *testing.T) {
 	const keyMax = 32 // beside an owner: the names of the records
 	size := func(v any) int64 {

@@ -46,8 +46,7 @@ func without(data map[string]any, names ...string) map[string]any {
 
 func snr(score float64) func(*pci.Draft) { return func(d *pci.Draft) { d.SNRScore = score } }
 
-// TestFateNamesWhatIsMissing submits what lacks a part, and expects the refusal to say so; mended as
-// the refusal says, it passes.
+// TestFateNamesWhatIsMissing submits steps that lack a part. The refusal must name the part, and the step must pass once it is added.
 func TestFateNamesWhatIsMissing(t *testing.T) {
 	meta := func(m map[string]any) []any { return []any{"meta", m} }
 	for name, c := range map[string]struct {
@@ -107,7 +106,7 @@ func near(a, b fate.Scores) bool {
 	return true
 }
 
-// TestCompositeOfTheConstitution passes by the geometric mean what the product refuses, and weighs.
+// TestCompositeOfTheConstitution: the geometric mean accepts a step that the product refuses, and uses the weights.
 func TestCompositeOfTheConstitution(t *testing.T) {
 	for name, c := range map[string]struct {
 		yaml string
@@ -128,7 +127,7 @@ func TestCompositeOfTheConstitution(t *testing.T) {
 	}
 }
 
-// TestNTUOfASession holds the receipts against a unit of the test's own.
+// TestNTUOfASession compares the receipts with a separate NTU unit.
 func TestNTUOfASession(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	a := r.registered("alice")
@@ -171,7 +170,7 @@ func TestNTUOfASession(t *testing.T) {
 	if err != nil || steps[0].Node.NTU != nil || steps[0].Node.Fate != nil || steps[5].Node.NTU == nil || steps[5].Node.Fate.Composite == 0 {
 		t.Fatalf("nodes: %+v, %v", steps, err)
 	}
-	// A branch shows the unit nothing, and its node says so.
+	// A branch gives the unit no observation, and its node shows that.
 	if rec := r.want(pci.Success, a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, head)); rec.NTU != nil || rec.Fate != nil {
 		t.Errorf("a branch was observed: %+v", rec)
 	}
@@ -211,7 +210,7 @@ func TestBudgetIsAllocatedChargedAndInherited(t *testing.T) {
 	if o := over.Budget.Over; o == nil || *o != (outcome.BudgetOver{Part: "tokens", Asked: left.Tokens + 1, Left: left.Tokens}) || !strings.Contains(over.Message(), fmt.Sprint(left.Tokens)) {
 		t.Fatalf("over by %+v: %s", o, over.Message())
 	}
-	// Two lines of work spend apart; merged, they have the least of each part.
+	// Two branches spend separately. After a merge, each part of the budget is the smaller of the two.
 	branch := r.want(pci.Success, a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, rec.Head))
 	if branch.Budget.Left != left || branch.Budget.Allocated != nil {
 		t.Fatalf("a branch has %+v, want what its parent has, %+v", branch.Budget, left)
@@ -279,7 +278,7 @@ func TestVerdictsStandInTheLedger(t *testing.T) {
 	}
 }
 
-// TestStateVersionsThatAreNotKnown are refused by what they are.
+// TestStateVersionsThatAreNotKnown checks that the error names the unknown version.
 func TestStateVersionsThatAreNotKnown(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	entries, err := r.view().Ledger().Entries(0, 1, 1<<20)
@@ -298,7 +297,7 @@ func TestStateVersionsThatAreNotKnown(t *testing.T) {
 	}
 }
 
-// TestEntryVersionsThatAreNotKnown are refused by what they are, and nothing of the call is kept.
+// TestEntryVersionsThatAreNotKnown checks that the error names the unknown version, and that the call changes nothing.
 func TestEntryVersionsThatAreNotKnown(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	r.registered("alice")
@@ -319,7 +318,7 @@ func TestEntryVersionsThatAreNotKnown(t *testing.T) {
 	}
 }
 
-// layerLog is an observer that writes down what it is told.
+// layerLog is an observer that records its calls.
 type layerLog struct{ seen []string }
 
 func (l *layerLog) Enter(x fsm.Layer) { l.seen = append(l.seen, "+"+x.String()) }

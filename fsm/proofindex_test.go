@@ -58,7 +58,7 @@ func TestProofIndex(t *testing.T) {
 				wrong++
 			}
 		}
-		// 192 groups, each wrong about one key in 1,700, and then about one entry.
+		// There are 192 groups. Each filter matches one key in 1,700 by chance, and then about one tag matches.
 		if wrong < absent/100 || wrong > absent/4 {
 			t.Errorf("%d keys that no entry has are found in %d entries", absent, wrong)
 		}

@@ -29,7 +29,7 @@ func (r *rig) fill(a *testfed.Sender, most int) (entries, bytes int, last fsm.Re
 	return 0, 0, last
 }
 
-// TestQuotas uses each of an agent's quotas up, and is there when it begins anew.
+// TestQuotas uses up each of an agent's quotas, and submits again when it is reset.
 func TestQuotas(t *testing.T) {
 	for name, c := range map[string]struct {
 		limits  string
@@ -105,7 +105,7 @@ func TestOneAgentCannotFillTheLedger(t *testing.T) {
 	t.Errorf("%d MiB within a millisecond of log time, and no limit", bytes>>20)
 }
 
-// TestNewKeysBringNoQuota: where registration is open, whoever makes more keys may not write more.
+// TestNewKeysBringNoQuota: with open registration, making more keys gives no more quota.
 func TestNewKeysBringNoQuota(t *testing.T) {
 	const quota = 20
 	r := newRig(t, testfed.New(1, 3, testfed.Open, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = quota }))

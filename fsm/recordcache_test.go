@@ -22,7 +22,7 @@ func (c *counted) Get(key []byte) ([]byte, error) {
 	return c.Getter.Get(key)
 }
 
-// TestHotIsExact reads and commits at random, more keys than it holds, and compares with the store.
+// TestHotIsExact reads and commits more random keys than the cache holds, and compares it with the store.
 func TestHotIsExact(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
@@ -81,7 +81,7 @@ func TestHotIsExact(t *testing.T) {
 	}
 }
 
-// TestHotIsBoundedInBytes: large records, written again and deleted too, are counted as what they are.
+// TestHotIsBoundedInBytes: the cache counts the bytes of large records correctly, also after they are overwritten or deleted.
 func TestHotIsBoundedInBytes(t *testing.T) {
 	const recordBytes = 64 << 10
 	h := newRecordCache(store.NewMemory())

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// nextGeneration is a federation's document with which its region goes on from a survivor.
+// nextGeneration returns the document with which a region continues from a surviving voter.
 func nextGeneration(f *testfed.Federation) *testfed.Federation {
 	return f.Next(func(d *federation.Document) {
 		r := &d.Regions[0]
@@ -21,7 +21,7 @@ func nextGeneration(f *testfed.Federation) *testfed.Federation {
 	})
 }
 
-// recovers is the proof by which the region goes on from a voter's disk.
+// recovers returns the proof with which the region continues from a voter's disk.
 func (r *rig) recovers(next *testfed.Federation, survivor federation.Key, change func(data map[string]any)) *pci.Envelope {
 	r.t.Helper()
 	v := r.view()
@@ -100,7 +100,7 @@ func TestRecoveryIsRefused(t *testing.T) {
 	}
 }
 
-// nextOf is the generation after another, as the version after was.
+// nextOf returns the next generation, in the next version of the document.
 func nextOf(f, was *testfed.Federation) *testfed.Federation {
 	next := nextGeneration(f)
 	next.Document.Version = was.Document.Version + 1

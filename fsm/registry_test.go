@@ -181,8 +181,7 @@ func FuzzParseEntry(f *testing.F) {
 	})
 }
 
-// FuzzApply gives the machine any command. It must apply it, or stop with ErrStop;
-// and what it holds must stay sound.
+// FuzzApply gives the machine any command. The machine must apply it or stop with ErrStop, and its state must stay valid.
 func FuzzApply(f *testing.F) {
 	fed := testfed.New(1, 1, testfed.Open)
 	f.Add(fsm.EncodeSeal())

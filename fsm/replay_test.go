@@ -45,7 +45,7 @@ func newWorkload(r *rig) *workload {
 
 var states = []string{"active", "computing", "validated", "committed", "suspended", "resumed", "failed", "recovered", "terminated"}
 
-// draw makes one proof; most of them are steps that stand a chance.
+// draw makes one proof. Most are steps that can be accepted.
 func (w *workload) draw(t *rapid.T) *pci.Envelope {
 	a := rapid.SampledFrom(w.agents).Draw(t, "agent")
 	a.NowMillis = w.r.now
@@ -91,7 +91,7 @@ func (w *workload) draw(t *rapid.T) *pci.Envelope {
 	}
 }
 
-// transition draws a step: what it says of itself, what it observed, which task it is and what it used.
+// transition draws a step with its description, observation, task and use.
 func (w *workload) transition(t *rapid.T, id, head string) map[string]any {
 	next := states
 	if from, known := session.ParseState(w.states[head]); known && len(from.Successors()) > 0 && rapid.IntRange(0, 3).Draw(t, "legal") > 0 {
@@ -140,7 +140,7 @@ func (w *workload) step(t *rapid.T) {
 	}
 }
 
-// mend has every agent succeed for a while, so that breakers come all the way round.
+// mend makes every agent succeed for a while, so that breakers pass through all their states.
 func (w *workload) mend() {
 	for _, a := range w.agents {
 		w.r.now += 600_000
@@ -211,8 +211,8 @@ func TestStateIsAFunctionOfTheEntries(t *testing.T) {
 	}
 }
 
-// plainState is the state commitment as docs/state-commitment.md has it, from scratch: of the sessions out of the entries' JSON,
-// of the rest out of the records that the store has.
+// plainState computes the state commitment from scratch, as docs/state-commitment.md describes it. It takes the sessions from the
+// entries' JSON, and the rest from the store's records.
 func (r *rig) plainState() [32]byte {
 	r.t.Helper()
 	var chunks [][]byte
@@ -262,7 +262,7 @@ func (r *rig) plainState() [32]byte {
 	return sha256.Sum256(slices.Concat([]byte("bizra-state-v4:"), sessions[:], rest[:]))
 }
 
-// countDecisions counts the ledger's breaker decisions by what they led to.
+// countDecisions counts the ledger's breaker decisions by their new state.
 func (r *rig) countDecisions(into map[string]int) {
 	r.t.Helper()
 	v := r.view()
@@ -297,7 +297,7 @@ func TestEntriesDoNotDependOnBatches(t *testing.T) {
 	}
 }
 
-// TestCorruptionIsFound plants one damage at a time and asks both checks.
+// TestCorruptionIsFound damages one thing at a time, and runs both checks.
 func TestCorruptionIsFound(t *testing.T) {
 	ctx := context.Background()
 	build := func(t *testing.T) *rig {

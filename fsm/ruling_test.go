@@ -76,7 +76,7 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 	}
 }
 
-// An agent whose commands fail, or are denied, does honest work. It must not be locked out.
+// An agent whose commands fail or are denied is still honest. It must not be locked out.
 func TestFailuresAndDenialsLockNobodyOut(t *testing.T) {
 	const calls = 100 // in a minute, which is more than the refusals that another agent may have
 	for name, next := range map[string]func(r *rig, a *testfed.Sender, head string) string{
@@ -133,9 +133,9 @@ func costly(d *federation.Document) {
 	}
 }
 
-// TestJudgingIsCheap applies the largest proofs that fit, with the most effects, under the costliest rules that a
-// document can have. One call of Apply takes at most 8 commands of 512 KiB and must end within 3 minutes, or every
-// voter stops and stops again after each start; and one agent must not be able to slow the region down.
+// TestJudgingIsCheap applies the largest proofs, with the most effects, under the most expensive rules. One call of Apply gets at most 8
+// commands of 512 KiB. It must end within 3 minutes, or every voter stops, also after each restart. And one agent must not be able to
+// slow the region down.
 func TestJudgingIsCheap(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3, costly))
 	a := r.registered("alice")

@@ -39,7 +39,7 @@ func TestStateProofOfATip(t *testing.T) {
 	}
 }
 
-// proven demands that a session's proof holds, and returns the session.
+// proven verifies a session's proof, and returns the session.
 func (r *rig) proven(p *fsm.SessionProof, err error) *session.Session {
 	r.t.Helper()
 	if err != nil {
@@ -78,14 +78,14 @@ func (s *countedSnapshot) Close() error {
 	return s.Snapshot.Close()
 }
 
-// step moves session s and seals; it gives the seal and the head that it sealed.
+// step advances session s and seals. It returns the seal and the sealed head.
 func (r *rig) step(a *testfed.Sender, head string, state string) (*fsm.Seal, string) {
 	r.t.Helper()
 	head = r.want(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
 	return r.apply(fsm.EncodeSeal()).Seal, head
 }
 
-// wantTip demands that the certified state is provable, and that it is the one of a seal.
+// wantTip checks that the certified state can be proven, and that it belongs to a seal.
 func (r *rig) wantTip(seal *fsm.Seal, head string) {
 	r.t.Helper()
 	p, err := r.m.ProveCertified("s")
@@ -122,7 +122,7 @@ func TestCertifiedStateIsProvable(t *testing.T) {
 	r.wantTip(seal, next)
 }
 
-// TestCertifiedStateAfterARestart: it is at hand as long as the state stands where it was sealed.
+// TestCertifiedStateAfterARestart: the certified state is available if nothing has changed since its seal.
 func TestCertifiedStateAfterARestart(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	a := r.registered("alice")
@@ -164,7 +164,7 @@ func (r *rig) sealedHead(s *fsm.Seal) string {
 	return e.Outcome.Head
 }
 
-// TestSealedStatesAreBounded: a replica that hears of no certificate keeps as many as any other.
+// TestSealedStatesAreBounded: a replica that receives no certificate keeps no more sealed states than any other.
 func TestSealedStatesAreBounded(t *testing.T) {
 	fed := testfed.New(1, 3)
 	r := newRig(t, fed)
@@ -219,8 +219,7 @@ func TestSealedStatesAreBounded(t *testing.T) {
 	}
 }
 
-// TestProofsWhileSealing: readers prove while the state is sealed and certified under them, and
-// closing waits for them.
+// TestProofsWhileSealing: readers make proofs while the state is sealed and certified. Close waits for them.
 func TestProofsWhileSealing(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	a := r.registered("alice")
@@ -315,7 +314,7 @@ func TestFinality(t *testing.T) {
 	}
 }
 
-// TestCertifiedStateWhenASealFollowsAtOnce: a voter that lags gets the certificate and the seal that it made room for in one call.
+// TestCertifiedStateWhenASealFollowsAtOnce: a lagging voter applies a certificate and the next seal in one call.
 func TestCertifiedStateWhenASealFollowsAtOnce(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	a := r.registered("alice")
@@ -335,7 +334,7 @@ func TestCertifiedStateWhenASealFollowsAtOnce(t *testing.T) {
 	r.wantTip(seals[0], heads[0])
 }
 
-// failingSnapshots fails one of them.
+// failingSnapshots makes one snapshot fail.
 type failingSnapshots struct {
 	store.Store
 	until int
@@ -350,7 +349,7 @@ func (f *failingSnapshots) Snapshot() (store.Snapshot, error) {
 	return f.Store.Snapshot()
 }
 
-// TestAFailedCheckLetsGoOfTheStore: else it could not be closed, nor opened again before the process ends.
+// TestAFailedCheckLetsGoOfTheStore: otherwise, the store could not be closed or opened again until the process ends.
 func TestAFailedCheckLetsGoOfTheStore(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	r.sealed()

@@ -26,7 +26,7 @@ func digestOf(t *testing.T, text string) detached.Digest {
 	return d
 }
 
-// TestDigestsCountAsTheirTexts: a session whose texts are elsewhere gets the scores and the budget that it would get with them.
+// TestDigestsCountAsTheirTexts: a session gets the same scores and budget with digests as with the texts themselves.
 func TestDigestsCountAsTheirTexts(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3, fidelityOf(constitution.FidelityOfEffects)))
 	a := r.registered("alice")

@@ -76,7 +76,7 @@ func (w *trader) grant(amount int64) *pci.Envelope {
 	})
 }
 
-// trades gives an agent's owner licences to so many gpu.
+// trades gives an agent's owner a number of gpu licences.
 func (r *rig) trades(id, owner string, gpu int64) {
 	r.t.Helper()
 	w := &trader{r: r, agent: r.fed.Agent(id, r.now), operator: r.fed.Operator("a", r.now)}
@@ -125,7 +125,7 @@ func TestMarket(t *testing.T) {
 	r.want(pci.RejectRoleViolation, a.operator.Sign("market.issue", inMarket("resource", "gpu", "quantity", 1, "price_micro", 5*credit), ""))
 	r.want(pci.RejectIhsanBelowMin, a.agent.Sign("market.issue", inMarket("resource", "gpu", "quantity", 1, "price_micro", 5*credit), "", func(d *pci.Draft) { d.IhsanScore = 0.9 }))
 
-	// An hour later the next proof, whatever it is, finds the epoch settled before it.
+	// An hour later, the epoch is settled before the next proof of any kind.
 	r.now += hour
 	a.agent.NowMillis = r.now
 	size := r.size()
@@ -146,7 +146,7 @@ func TestMarket(t *testing.T) {
 	r.checked()
 }
 
-// TestNoMarketWithoutRules: where the document gives a region none, nothing of it exists, and no proof about it becomes an entry.
+// TestNoMarketWithoutRules: if the document gives a region no market, the state has none, and market proofs make no entries.
 func TestNoMarketWithoutRules(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	a := r.trader("alice")
@@ -221,7 +221,7 @@ func changed(data map[string]any, name string, value any) map[string]any {
 	return c
 }
 
-// TestMarketComesLater: a document may bring a market, change its numbers as far as the treasury allows, and not take it away.
+// TestMarketComesLater: a document may add a market, and change its numbers as far as the treasury allows. It may not remove the market.
 func TestMarketComesLater(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	a := r.trader("alice")
@@ -263,9 +263,8 @@ func TestMarketComesLater(t *testing.T) {
 	r.checked()
 }
 
-// TestMarketThroughTheMachine takes random steps of six owners through the machine. Credits are conserved by each command, the
-// Gini keeps its limit after each epoch, a restart and a ledger derived again have the same market, and what others recorded
-// cannot be told otherwise.
+// TestMarketThroughTheMachine applies random steps of six owners. Each command conserves the credits, and the Gini coefficient is within
+// its limit after each epoch. A restart and a re-executed ledger give the same market, and altered outcomes are detected.
 func TestMarketThroughTheMachine(t *testing.T) {
 	fed := testfed.New(1, 3, testfed.Market, testfed.Lenient)
 	codes, did := map[pci.Code]int{}, map[string]int64{}
@@ -352,7 +351,7 @@ func drawTrade(rt *rapid.T, r *rig, w *trader) *pci.Envelope {
 	}
 }
 
-// conserves counts all credits, wherever they are.
+// conserves sums the credits in all accounts.
 func (r *rig) conserves(t interface{ Fatalf(string, ...any) }) {
 	v := r.view()
 	s, err1 := v.Market()
@@ -392,7 +391,7 @@ func (r *rig) epochsKeepTheLimit(t interface{ Fatalf(string, ...any) }, did map[
 	}
 }
 
-// TestForgedEpochsAreRefused: who re-executes a ledger takes an epoch only where one is due, and only as it comes out.
+// TestForgedEpochsAreRefused: re-execution accepts an epoch only if one is due, and only with the correct result.
 func TestForgedEpochsAreRefused(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3, testfed.Market))
 	a, b := r.trader("alice"), r.trader("bob")

@@ -14,9 +14,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// BenchmarkEpoch settles an hour of a market with so many holders through the machine on disk: ms/epoch is the proof that
-// finds it due, with all that it writes; ms/open the first step after a restart; µs/reassess one step of the market
-// with a commit of its own.
+// BenchmarkEpoch settles one hour of a market with many holders, on disk. ms/epoch is the time of the proof that triggers the epoch, with
+// all its writes. ms/open is the first step after a restart. µs/reassess is one step of the market with its own commit.
 func BenchmarkEpoch(b *testing.B) {
 	for _, holders := range []int{1_000, 10_000, 100_000} {
 		b.Run(fmt.Sprint(holders), func(b *testing.B) {
@@ -62,7 +61,7 @@ func BenchmarkEpoch(b *testing.B) {
 
 const benchBatch = 128
 
-// marketBench is a machine whose agents each have an owner, and the time that its commands take.
+// marketBench is a machine in which each agent has its own owner. It measures the time of commands.
 type marketBench struct {
 	b      *testing.B
 	fed    *testfed.Federation
@@ -104,14 +103,14 @@ func (m *marketBench) timed(envs ...*pci.Envelope) time.Duration {
 	return m.apply(fsm.EncodeProofs(m.now, canonical))
 }
 
-// reassess says the price of a licence once more, so that it does not lapse.
+// reassess declares the price of a licence again, so that it does not lapse.
 func (m *marketBench) reassess(agent int) *pci.Envelope {
 	a := m.agents[agent]
 	a.NowMillis = m.now
 	return a.Sign("market.reassess", map[string]any{"region": "a", "licence": agent, "price_micro": credit * int64(5+agent%10)}, "")
 }
 
-// renew has every holder say its price again, before its licence lapses.
+// renew makes every holder declare its price again, before its licence lapses.
 func (m *marketBench) renew() {
 	m.now -= hour // which is when they do, so that the epoch is for the proof that is timed
 	var envs []*pci.Envelope
@@ -124,7 +123,7 @@ func (m *marketBench) renew() {
 	m.now += hour
 }
 
-// found makes a market in which so many owners hold one cpu each.
+// found makes a market in which each owner holds one cpu.
 func (m *marketBench) found(holders int) {
 	for i := range m.fed.Document.Regions {
 		rules := m.fed.Document.Regions[i].Market

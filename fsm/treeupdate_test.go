@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// TestManyChangesAtOnce: a seal that covers many changes, which are made another way than few are, says what few at a time would
-// have said, and what the state gives.
+// TestManyChangesAtOnce: a seal updates the tree differently if it covers many changes. The result must equal that of many small seals,
+// and that computed from the state.
 func TestManyChangesAtOnce(t *testing.T) {
 	const agents = 2120 // each has two records, and a command registers 512
 	fed := testfed.New(1, 3)
@@ -70,7 +70,7 @@ func canonical(envs []*pci.Envelope) [][]byte {
 	return texts
 }
 
-// TestSealsWithinACall: how commands are put together in calls shows neither in a seal nor in the state, and what a seal covers no longer waits.
+// TestSealsWithinACall: the grouping of commands into calls changes neither seals nor state. After a seal, no change is pending.
 func TestSealsWithinACall(t *testing.T) {
 	for _, proofs := range []int{20, 500} { // fewer and more than may wait
 		fed := testfed.New(1, 3, testfed.Open)

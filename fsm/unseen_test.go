@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// A new proof is known to be new without a look at the store, also after a start, and one that is sent again is looked up.
+// A new proof is recognized without a read from the store, also after a start. A repeated one is looked up.
 func TestNewProofsAreNotLookedUp(t *testing.T) {
 	r, counting := newCountingRig(t, testfed.New(1, 3, testfed.Open))
 	a := r.fed.Agent("x", r.now)
@@ -38,8 +38,8 @@ func TestNewProofsAreNotLookedUp(t *testing.T) {
 	}
 }
 
-// Where an earlier constitution took proofs from further ahead, a proof may come again when its nonce is long
-// forgotten though its timestamp is fresh: it still gets its first receipt.
+// An earlier constitution allowed timestamps further ahead. Such a proof can be repeated with a fresh timestamp after its nonce was
+// forgotten. It still gets its first receipt.
 func TestRetryAcrossNarrowerWindows(t *testing.T) {
 	const minute = 60_000
 	windows := func(timestamp, nonce int64) func(*federation.Document) {
@@ -64,7 +64,7 @@ func TestRetryAcrossNarrowerWindows(t *testing.T) {
 	}
 }
 
-// Whoever sends recorded proofs again, old or new ones, must not cost the region more than with new proofs.
+// Repeating recorded proofs, old or new, must not cost the region more than new proofs do.
 func TestRepeatedProofsAreCheap(t *testing.T) {
 	st := &metered{Store: store.NewMemory()}
 	r := &rig{t: t, fed: testfed.New(1, 3, testfed.Open, testfed.Unlimited), st: st, now: start}

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// nextRules are those of a program that knows one more version. In it nobody can branch a session.
+// nextRules are the rules of a program that knows one more version. That version forbids branches.
 func nextRules() []fsm.Rules {
 	return append(fsm.KnownRules(), fsm.Rules{Version: fsm.StateVersion + 1, Retired: []string{"session.branch"}})
 }
@@ -32,7 +32,7 @@ func (r *rig) restart(rules []fsm.Rules) {
 	r.t.Cleanup(func() { _ = m.Close() })
 }
 
-// branched is a session with one branch, which the present version takes.
+// branched makes a session with one branch, which the current version allows.
 func (r *rig) branched(a *testfed.Sender, session string) (branch *pci.Envelope) {
 	r.t.Helper()
 	head := r.want(pci.Success, a.Sign("session.open", open(session), "")).Head
@@ -75,7 +75,7 @@ func TestStateVersionIsRaised(t *testing.T) {
 	r.restart(nextRules())
 	r.want(pci.RejectSchema, r.branched(a, "after"))
 
-	// Whoever executes the ledger again executes each entry under its own rules.
+	// Re-execution applies each entry under the rules of its own version.
 	cfg := fsm.Config{Region: "a", Rules: nextRules()}
 	if err := fsm.Check(t.Context(), r.st, cfg, quiet); err != nil {
 		t.Error(err)
@@ -85,7 +85,7 @@ func TestStateVersionIsRaised(t *testing.T) {
 	}
 }
 
-// TestAProgramThatIsTooOldStopsBeforeTheRaise and goes on from there once it is replaced.
+// TestAProgramThatIsTooOldStopsBeforeTheRaise: a newer program then continues from there.
 func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
 	const next = fsm.StateVersion + 1
 	r := newRig(t, testfed.New(1, 3))
@@ -108,7 +108,7 @@ func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
 		t.Fatalf("with the newer program: %d entries of %d, %v", r.size(), size+2, err)
 	}
 
-	// A state or a ledger of the newer version is refused by name, also without Raft.
+	// A state or a ledger of the newer version is refused with an error that names it, also without Raft.
 	if _, err := fsm.Open(r.st, fsm.Config{Region: "a"}); !fsm.IsVersionUnknown(err) {
 		t.Errorf("an old program opens the state of a newer one: %v", err)
 	}
@@ -139,7 +139,7 @@ func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
 	}
 }
 
-// TestFoundingNamesItsVersion: replicas of different releases found the same ledger.
+// TestFoundingNamesItsVersion: replicas of different releases create the same first entry.
 func TestFoundingNamesItsVersion(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	newer, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Rules: nextRules()})

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// ledgerSource is what a region serves: entries with the seals in their places.
+// ledgerSource has the entries and seals that a region serves.
 type ledgerSource struct {
 	entries [][]byte
 	seals   []*fsm.Seal
@@ -66,7 +66,7 @@ func (z *zone) serves(w *world, fork string) *ledgerSource {
 	return sourceOf(w, best)
 }
 
-// follow brings the node's copy of a region forward, as package follow does.
+// follow updates the node's copy of a region, as package follow does.
 func (n *node) follow(origin string) {
 	w := n.w
 	w.t.Helper()
@@ -109,8 +109,7 @@ func (n *node) shown(z *zone, fork string) {
 	n.copies[z.name] = &replica{m: m, source: fork}
 }
 
-// take re-executes what a source has and the machine lacks. An entry too far ahead of the clock
-// is waited for.
+// take re-executes the entries of a source that the machine lacks. It stops at an entry that is too far ahead of the clock.
 func take(m *fsm.Machine, src *ledgerSource, now int64) (seals int, err error) {
 	v, err := m.View()
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 
 var update = flag.Bool("update", false, "write what the dialogues give into testdata")
 
-// TestDialogues plays the files of testdata: blocks of commands, a line ----, and what they give.
-// Each file is one story; its first lines say which rule it shows.
+// TestDialogues runs the files in testdata. A file has blocks of commands, a line ----, and the expected output. Its first lines say
+// which rule it tests.
 func TestDialogues(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.dialogue")
 	if err != nil || len(files) < 20 {
@@ -45,7 +45,7 @@ func TestDialogues(t *testing.T) {
 	}
 }
 
-// play runs the commands of a dialogue and gives it back with what they gave.
+// play runs the commands of a dialogue, and returns the dialogue with their output.
 func play(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder
@@ -117,7 +117,7 @@ func (d *dialogue) number(text string, none int) int {
 	return n
 }
 
-// zone finds a region, and the fork of it that a name such as a/x means.
+// zone returns the region and the fork for a name such as a/x.
 func (d *dialogue) zone(name string) (z *zone, fork string) {
 	d.t.Helper()
 	name, fork, _ = strings.Cut(name, "/")
@@ -137,7 +137,7 @@ func (d *dialogue) node(id string) *node {
 	return n
 }
 
-// grow REGION[/FORK] [COUNT]: so many entries more, applied by all voters that are up.
+// grow REGION[/FORK] [COUNT] appends COUNT entries. All running voters apply them.
 func (d *dialogue) grow(f []string) {
 	z, fork := d.zone(f[0])
 	count := 1
@@ -152,7 +152,7 @@ func (d *dialogue) grow(f []string) {
 	z.applyAll()
 }
 
-// seal REGION[/FORK]: a seal, and for a fork the checkpoint that goes with it.
+// seal REGION[/FORK] makes a seal, and for a fork also its checkpoint.
 func (d *dialogue) seal(f []string) {
 	z, fork := d.zone(f[0])
 	if fork != "" {
@@ -164,7 +164,7 @@ func (d *dialogue) seal(f []string) {
 	d.w.say("%s has %d seals of %d entries", z.name, z.nodes[0].seals(), z.nodes[0].m.Size())
 }
 
-// sync [REGION…]: one entry and a seal of each.
+// sync [REGION…] appends one entry and a seal to each region.
 func (d *dialogue) sync(f []string) {
 	for _, r := range f {
 		d.grow([]string{r})
@@ -172,7 +172,7 @@ func (d *dialogue) sync(f []string) {
 	}
 }
 
-// follow [NODE] [REGION]: copies follow; without arguments all of all.
+// follow [NODE] [REGION] updates copies. Without arguments, it updates all copies on all nodes.
 func (d *dialogue) follow(f []string) {
 	for _, n := range d.w.all() {
 		for _, origin := range d.w.names() {
@@ -183,7 +183,7 @@ func (d *dialogue) follow(f []string) {
 	}
 }
 
-// pick makes the choice of messages: to=NODE, or of=REGION for those about it.
+// pick selects messages by their receiver (to=NODE) or their origin (of=REGION).
 func (d *dialogue) pick(f []string) func(packet) bool {
 	to, of, kind := arg(f, "to"), arg(f, "of"), d.number(arg(f, "kind"), 0)
 	return func(p packet) bool {
@@ -202,7 +202,7 @@ func (d *dialogue) drop(f []string) {
 	d.w.say("%d messages are lost", before-len(d.w.net))
 }
 
-// commit [REGION…] [at=NODE]: what was proposed is committed, and applied by all, or by one.
+// commit [REGION…] [at=NODE] commits the proposals. All voters apply them, or only NODE.
 func (d *dialogue) commit(f []string) {
 	at := arg(f, "at")
 	for _, r := range d.w.names() {
@@ -245,7 +245,7 @@ func (d *dialogue) tick(f []string) {
 
 func (d *dialogue) exchange(f []string) { d.w.exchange(d.node(f[0]), d.node(f[1])) }
 
-// settle: copies follow, messages arrive and proposals are committed until nothing moves.
+// settle updates copies, delivers messages and commits proposals until nothing changes.
 func (d *dialogue) settle([]string) {
 	for range 100 {
 		size := d.w.out.Len()
@@ -259,13 +259,13 @@ func (d *dialogue) settle([]string) {
 	d.t.Fatal("the world does not settle")
 }
 
-// fork REGION NAME at=SIZE: the region has another ledger besides, equal so far.
+// fork REGION NAME at=SIZE gives the region a second ledger with the same first SIZE entries.
 func (d *dialogue) fork(f []string) {
 	z, _ := d.zone(f[0])
 	d.w.fork(z, f[1], int64(d.number(arg(f, "at"), 0)))
 }
 
-// rewrite REGION NAME size=SIZE outcome|time: the last of so many entries is forged, and sealed.
+// rewrite REGION NAME size=SIZE outcome|time makes a sealed fork of SIZE entries whose last entry is forged.
 func (d *dialogue) rewrite(f []string) {
 	z, _ := d.zone(f[0])
 	change := forgedCode
@@ -275,7 +275,7 @@ func (d *dialogue) rewrite(f []string) {
 	d.w.lie(z, d.w.rewrite(z, f[1], int64(d.number(arg(f, "size"), 0)), change).Checkpoint())
 }
 
-// lie REGION size=SIZE state|time: a checkpoint that the region signs besides its own of that seal.
+// lie REGION size=SIZE state|time makes the region sign a second, false checkpoint for a seal.
 func (d *dialogue) lie(f []string) {
 	z, fork := d.zone(f[0])
 	src := z.serves(d.w, fork)
@@ -299,7 +299,7 @@ func (d *dialogue) lie(f []string) {
 	d.t.Fatalf("%s has no seal of %d entries", f[0], size)
 }
 
-// serve REGION/FORK NODE…: these nodes are shown the fork from the beginning.
+// serve REGION/FORK NODE… makes these nodes follow the fork from its beginning.
 func (d *dialogue) serve(f []string) {
 	z, fork := d.zone(f[0])
 	for _, id := range f[1:] {
@@ -307,7 +307,7 @@ func (d *dialogue) serve(f []string) {
 	}
 }
 
-// restore FROM TO: the second node lost everything and gets a snapshot of the first.
+// restore FROM TO replaces all state of node TO with a snapshot of node FROM.
 func (d *dialogue) restore(f []string) {
 	from, to := d.node(f[0]), d.node(f[1])
 	dir := filepath.Join(d.t.TempDir(), "snapshot")
@@ -320,7 +320,7 @@ func (d *dialogue) restore(f []string) {
 	to.start()
 }
 
-// replay to=NODE of=REGION kind=KIND: everything ever sent comes again.
+// replay to=NODE of=REGION kind=KIND delivers all earlier messages again.
 func (d *dialogue) replay(f []string) {
 	which := d.pick(f)
 	n := d.node(arg(f, "to"))
@@ -337,7 +337,7 @@ func (d *dialogue) replay(f []string) {
 	d.w.say("%d messages came again", count)
 }
 
-// retired to=NODE: everything ever sent comes again, meant under the document before.
+// retired to=NODE delivers all earlier messages again, labelled with the previous document.
 func (d *dialogue) retired(f []string) {
 	n := d.node(arg(f, "to"))
 	for _, p := range slices.Clone(d.w.sent) {
@@ -362,7 +362,7 @@ func (d *dialogue) garbage(f []string) {
 	d.status([]string{n.id})
 }
 
-// locks [NODE…]: what regions are bound to.
+// locks [NODE…] prints the locks of regions.
 func (d *dialogue) locks(f []string) {
 	for _, n := range d.w.all() {
 		if len(f) > 0 && !slices.Contains(f, n.id) || !n.up() {
@@ -392,8 +392,7 @@ func (d *dialogue) status(f []string) {
 	}
 }
 
-// offer: all exchanges that the machines ask for on the next ticks take place with the first voter
-// that is up, until nobody asks any more.
+// offer runs the exchanges that the machines request in the next ticks, each with the first running voter, until there are no more.
 func (d *dialogue) offer(f []string) {
 	for range d.number(arg(f, "seconds"), 10) {
 		mark := d.w.out.Len()
@@ -407,19 +406,19 @@ func (d *dialogue) offer(f []string) {
 	}
 }
 
-// ahead REGION SECONDS: its leader's clock is ahead from now on.
+// ahead REGION SECONDS sets the leader's clock ahead.
 func (d *dialogue) ahead(f []string) {
 	z, _ := d.zone(f[0])
 	z.skew = int64(d.number(f[1], 0)) * 1000
 }
 
-// repropose REGION ORIGIN: the last command about the origin is committed once more.
+// repropose REGION ORIGIN commits the last command about the origin again.
 func (d *dialogue) repropose(f []string) {
 	z, _ := d.zone(f[0])
 	z.offered = append(z.offered, d.w.votes[f[0]+" "+f[1]])
 }
 
-// oldvote REGION ORIGIN: a vote for the newest seal, under the document before.
+// oldvote REGION ORIGIN makes a vote for the newest seal under the previous document.
 func (d *dialogue) oldVote(f []string) {
 	z, _ := d.zone(f[0])
 	origin, _ := d.zone(f[1])
@@ -428,10 +427,10 @@ func (d *dialogue) oldVote(f []string) {
 	z.offered = append(z.offered, fsm.EncodeVote(f[1], d.w.fed.Document.Version-1, note, nil))
 }
 
-// colluders REGION…: these cosign whatever they see from now on.
+// colluders REGION… makes these regions cosign everything from now on.
 func (d *dialogue) colluders(f []string) { d.w.blind = f }
 
-// certificates REGION: whoever has all cosignatures publishes every certificate that they make.
+// certificates REGION publishes every certificate that can be made from all cosignatures.
 func (d *dialogue) certificates(f []string) {
 	for _, note := range d.w.certs[f[0]] {
 		data := (&attest.Message{Kind: attest.KindCertificate, Document: d.w.fed.Document.Version, Payload: note}).Encode()

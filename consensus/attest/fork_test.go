@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// fork makes another ledger of a region that has the first entries of its own one.
+// fork makes a second ledger of a region, with the same first entries.
 func (w *world) fork(z *zone, name string, at int64) {
 	w.t.Helper()
 	honest := z.serves(w, "")
@@ -46,7 +46,7 @@ func (s *ledgerSource) apply(w *world, data []byte) fsm.Result {
 	return res[0]
 }
 
-// sealFork seals a fork, and frees the place that the seal takes.
+// sealFork seals a fork, and makes room for the next seal.
 func (w *world) sealFork(z *zone, name string) *fsm.Seal {
 	w.t.Helper()
 	f := z.forks[name]
@@ -58,7 +58,7 @@ func (w *world) sealFork(z *zone, name string) *fsm.Seal {
 	return s
 }
 
-// root is the root of a ledger's first entries; zero where it has not so many.
+// root returns the root of a ledger's first entries, or zero if the ledger is shorter.
 func (s *ledgerSource) root(w *world, size int64) (root [32]byte) {
 	w.t.Helper()
 	if size > int64(len(s.entries)) {
@@ -77,8 +77,7 @@ func (s *ledgerSource) root(w *world, size int64) (root [32]byte) {
 	return root
 }
 
-// rewrite makes a fork whose entries a region could not have made, correctly hashed and sealed:
-// change makes the lie in the last of so many.
+// rewrite makes a fork that is correctly hashed and sealed, but that no honest region could have made. change forges its last entry.
 func (w *world) rewrite(z *zone, name string, entries int64, change func(entry string) string) *fsm.Seal {
 	w.t.Helper()
 	honest := z.serves(w, "")
@@ -114,7 +113,7 @@ func (w *world) rewrite(z *zone, name string, entries int64, change func(entry s
 	return &s
 }
 
-// lie publishes a checkpoint that the region's key signed, whoever has it.
+// lie publishes a checkpoint that is signed with the region's key.
 func (w *world) lie(z *zone, c *checkpoint.Checkpoint) {
 	w.t.Helper()
 	note, err := checkpoint.Sign(c, w.fed.LogKeys[z.name])

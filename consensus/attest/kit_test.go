@@ -19,8 +19,8 @@ const (
 	aheadMillis = 10_000                   // a copy waits for entries further ahead of its clock
 )
 
-// world is a federation whose network, Rafts and clocks obey the test. Every voter has a real
-// state machine, a real copy of each other region's ledger, and the step machine under test.
+// world is a federation whose network, Raft groups and clocks the test controls. Every voter has a real state machine, a real copy of
+// each other region's ledger, and the step machine under test.
 type world struct {
 	t         testing.TB
 	fed       *testfed.Federation
@@ -153,7 +153,7 @@ func (w *world) open(data []byte, doc *federation.Document) (*attest.Statement, 
 
 func (w *world) document([32]byte) ([]byte, bool) { return w.fed.Document.Canonical(), true }
 
-// start opens what the node has stored and makes its step machine anew.
+// start opens the node's stored state and creates a new step machine.
 func (n *node) start() {
 	w := n.w
 	w.t.Helper()
@@ -205,7 +205,7 @@ func lend(m *fsm.Machine, fn func(*fsm.View) error) error {
 	return errors.Join(fn(v), v.Close())
 }
 
-// step hands an event to the node's machine and carries out what it says.
+// step passes an event to the node's machine and executes the resulting actions.
 func (n *node) step(ev attest.Event) {
 	n.w.t.Helper()
 	if !n.up() {
@@ -254,7 +254,7 @@ func topicName(t attest.Topic) string {
 	return t.Name + "/" + t.Region
 }
 
-// publish sends a message to those who listen to the topic: votes only to the origin's voters.
+// publish sends a message to the subscribers of its topic. Only the origin's voters get votes.
 func (w *world) publish(from string, topic attest.Topic, data []byte) {
 	w.note(from, data)
 	for _, n := range w.all() {
@@ -264,7 +264,7 @@ func (w *world) publish(from string, topic attest.Topic, data []byte) {
 	}
 }
 
-// describe says what a message states.
+// describe returns a message as text.
 func (w *world) describe(data []byte) string {
 	s, err := w.open(data, w.fed.Document)
 	if err != nil {
@@ -305,7 +305,7 @@ func (w *world) elect(n *node) {
 	n.step(attest.Leading{Leading: true})
 }
 
-// commit puts everything proposed on a majority's disks; who applies it, apply says.
+// commit commits all proposals. They are applied separately, by apply.
 func (z *zone) commit() int {
 	n := len(z.offered)
 	z.log = append(z.log, z.offered...)
@@ -340,7 +340,7 @@ func (w *world) sayApplied(n *node, a *fsm.Attested) {
 	}
 }
 
-// agree plays link.Seals: a seal that a majority has applied may be signed by those who have.
+// agree replaces link.Seals: once a majority has applied a seal, those voters may sign it.
 func (n *node) agree() {
 	n.w.t.Helper()
 	if !n.up() {
@@ -373,7 +373,7 @@ func (z *zone) grow(w *world, entries int) {
 	z.log = append(z.log, z.proofs(w, entries))
 }
 
-// sealed appends so many entries and a seal, which all voters apply.
+// sealed appends entries and a seal, which all voters apply.
 func (z *zone) sealed(w *world, entries int) {
 	z.grow(w, entries)
 	z.log = append(z.log, fsm.EncodeSeal())
@@ -419,7 +419,7 @@ func (w *world) deliver(which func(packet) bool) (count int) {
 	return count
 }
 
-// exchange has two nodes of different regions speak over a stream.
+// exchange runs an exchange between two nodes of different regions.
 func (w *world) exchange(from, to *node) {
 	w.t.Helper()
 	if !from.up() || !to.up() {
@@ -444,7 +444,7 @@ func (w *world) sayExchange(from, to *node, x *attest.Exchange) {
 	}
 }
 
-// offers are the exchanges asked for since a mark in the output, in order.
+// offers returns the exchanges that were requested since a mark in the output, in order.
 func (w *world) offers(mark int) func(yield func(from, region string) bool) {
 	return func(yield func(from, region string) bool) {
 		for line := range strings.Lines(w.out.String()[mark:]) {
@@ -455,7 +455,7 @@ func (w *world) offers(mark int) func(yield func(from, region string) bool) {
 	}
 }
 
-// tick moves the clock and tells everybody.
+// tick advances the clock and sends a tick to every node.
 func (w *world) tick(millis int64) {
 	w.now += millis
 	for _, n := range w.all() {
@@ -463,7 +463,7 @@ func (w *world) tick(millis int64) {
 	}
 }
 
-// locked is how many entries of an origin a node's region is bound to, as the node has applied.
+// locked returns the size of a node's lock on an origin.
 func (n *node) locked(origin string) int64 {
 	v, err := n.m.View()
 	n.w.check(err)

@@ -7,9 +7,9 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// TestACertificateThatItsRegionLostIsMadeUpFor: a leader that is cut off from its own region still reaches the others, has its seals
-// certified, tells the others so and is lost. They must not take the certificate for known to the region that has to record it:
-// with four seals that wait there is no further one, and nothing of the region would ever be attested again.
+// TestACertificateThatItsRegionLostIsMadeUpFor: a leader is cut off from its own region but still reaches the others. It gets its seals
+// certified, announces that, and fails. The other regions must not assume that its region has the certificate. With four waiting seals a
+// region makes no further one, so it would never be attested again.
 func TestACertificateThatItsRegionLostIsMadeUpFor(t *testing.T) {
 	for _, seals := range []int{1, fsm.UncertifiedSealsMax} {
 		w := newWorld(t, 4, 3)

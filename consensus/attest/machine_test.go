@@ -32,8 +32,8 @@ func (w *world) status(n *node, region string) attest.RegionStatus {
 	return attest.RegionStatus{}
 }
 
-// TestFloodOfCheckpointsIsBounded: an origin that signs without end fills a few places, and does
-// not push out the one whose turn it is.
+// TestFloodOfCheckpointsIsBounded: an origin that signs endless checkpoints fills only a few slots, and does not displace the next one to
+// vote for.
 func TestFloodOfCheckpointsIsBounded(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -54,8 +54,8 @@ func TestFloodOfCheckpointsIsBounded(t *testing.T) {
 	}
 }
 
-// TestFloodByExchangeIsBounded: of what one exchange brings as much is looked at as an honest node
-// can have to say, since each checkpoint costs a signature and a look at the copy's roots.
+// TestFloodByExchangeIsBounded: a node reads no more statements of one exchange than an honest node can send. Each checkpoint costs a
+// signature check and a read of the copy's roots.
 func TestFloodByExchangeIsBounded(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -73,8 +73,8 @@ func TestFloodByExchangeIsBounded(t *testing.T) {
 	}
 }
 
-// TestVotesAreLimited: a region that seals after each entry, and waits for no certificate, does not
-// have others commit as many votes.
+// TestVotesAreLimited: a region that seals after each entry, without waiting for certificates, cannot make others commit a vote for each
+// seal.
 func TestVotesAreLimited(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -134,7 +134,7 @@ func TestRefusalsAreLimited(t *testing.T) {
 	}
 }
 
-// TestProposalIsMadeAgain: Raft may lose a proposal without a word.
+// TestProposalIsMadeAgain: Raft may lose a proposal silently.
 func TestProposalIsMadeAgain(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -152,7 +152,7 @@ func TestProposalIsMadeAgain(t *testing.T) {
 	}
 }
 
-// TestClockSetBack: a clock that was a day ahead and is put right holds nothing up.
+// TestClockSetBack: correcting a clock that was a day ahead delays nothing.
 func TestClockSetBack(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -174,7 +174,7 @@ func TestClockSetBack(t *testing.T) {
 	}
 }
 
-// TestVoterThatDoesNotLeadIsSilent: it listens, and answers when it is asked.
+// TestVoterThatDoesNotLeadIsSilent: a follower only receives messages and answers requests.
 func TestVoterThatDoesNotLeadIsSilent(t *testing.T) {
 	w := newWorld(t, 4, 3)
 	z := w.regions["a"]
@@ -203,7 +203,7 @@ func TestVoterThatDoesNotLeadIsSilent(t *testing.T) {
 	if len(w.certs["a"]) == 0 {
 		t.Fatal("nothing was certified, so nothing was shown")
 	}
-	// b-3 gives b's cosignature to whoever asks, once the certificate is not known to it.
+	// b-3 answers with b's cosignature if it does not know the certificate.
 	b := w.nodes["b-3"]
 	b.crash()
 	b.start()
@@ -216,8 +216,8 @@ func TestVoterThatDoesNotLeadIsSilent(t *testing.T) {
 	}
 }
 
-// TestVoterLearnsOfItsOwnRegionWhenItHears: a voter that does not lead applies the certificate some heartbeats
-// of Raft after the others have heard of it, and need not be the last to know.
+// TestVoterLearnsOfItsOwnRegionWhenItHears: a follower applies its region's certificate some Raft heartbeats after other regions have
+// received it. It can learn of the certificate from gossip before that.
 func TestVoterLearnsOfItsOwnRegionWhenItHears(t *testing.T) {
 	w := newWorld(t, 4, 3)
 	z := w.regions["a"]
@@ -252,7 +252,7 @@ func TestVoterLearnsOfItsOwnRegionWhenItHears(t *testing.T) {
 	}
 }
 
-// TestAlarmOfARefusalIsRaisedOnce for each checkpoint and region.
+// TestAlarmOfARefusalIsRaisedOnce checks that there is one alarm for each checkpoint and region.
 func TestAlarmOfARefusalIsRaisedOnce(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, a := w.regions["a"], w.nodes["a-1"]
@@ -279,7 +279,7 @@ var errLostKey = errors.New("the key is lost")
 
 func (lostKey) Refuse(attest.Refusal) ([]byte, error) { return nil, errLostKey }
 
-// TestKeyThatFailsIsNoFaultOfTheCopy that is read when it is needed.
+// TestKeyThatFailsIsNoFaultOfTheCopy: a failure to sign is not reported as an error of the copy that is open at that time.
 func TestKeyThatFailsIsNoFaultOfTheCopy(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -301,7 +301,7 @@ func TestKeyThatFailsIsNoFaultOfTheCopy(t *testing.T) {
 	}
 }
 
-// watched notes what reading a copy failed with.
+// watched records the errors of reading a copy.
 type watched struct {
 	attest.Views
 	faults *[]error
@@ -317,7 +317,7 @@ func (v watched) Copy(origin string, fn func(*fsm.View) error) error {
 	})
 }
 
-// TestUnknownRegionsInEvents do no harm.
+// TestUnknownRegionsInEvents checks that events about unknown regions do no harm.
 func TestUnknownRegionsInEvents(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	b := w.nodes["b-1"]
@@ -332,7 +332,7 @@ func TestUnknownRegionsInEvents(t *testing.T) {
 	}
 }
 
-// TestDivergenceOfAnUnknownKind is still a refusal that others can read.
+// TestDivergenceOfAnUnknownKind checks that such a divergence still gives a refusal that others can read.
 func TestDivergenceOfAnUnknownKind(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
@@ -364,7 +364,7 @@ func TestConfigIsChecked(t *testing.T) {
 	}
 }
 
-// TestOneRegionGoesOnUnderTheNextDocument: what waited under the earlier one is covered.
+// TestOneRegionGoesOnUnderTheNextDocument: the next certificate covers the seals that waited under the previous document.
 func TestOneRegionGoesOnUnderTheNextDocument(t *testing.T) {
 	w := newWorld(t, 1, 1)
 	z, a := w.regions["a"], w.nodes["a-1"]

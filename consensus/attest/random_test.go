@@ -12,8 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 )
 
-// chance plays a world by dice: a phase in which everything goes wrong, then one in which the
-// network heals.
+// chance runs a world at random: first a phase with faults, then one in which the network heals.
 type chance struct {
 	*world
 	r     *rand.Rand
@@ -80,7 +79,7 @@ func (c *chance) growAndSeal(z *zone) {
 	c.applySome(z)
 }
 
-// applySome has some of the voters apply, always a majority: Raft commits no other way.
+// applySome makes some voters apply the log. They are always a majority, as Raft requires for a commit.
 func (c *chance) applySome(z *zone) {
 	up := slices.DeleteFunc(slices.Clone(z.nodes), func(n *node) bool { return !n.up() })
 	c.r.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] })
@@ -103,8 +102,8 @@ func (c *chance) raft(z *zone) {
 	c.applySome(z)
 }
 
-// hidden reports whether a split network keeps a message from its receiver: liars who want two
-// certificates do not let those who follow one ledger see what is said of the other.
+// hidden reports whether a partition drops a message. Liars who want two certificates hide the messages about one fork from the followers
+// of the other.
 func (c *chance) hidden(p packet) bool {
 	s, err := c.open(p.data, c.fed.Document)
 	c.check(err)
@@ -141,7 +140,7 @@ func (c *chance) crashOrStart(n *node) {
 	}
 }
 
-// lieAbout makes a fork of a ledger, or goes on with one, and shows it to somebody.
+// lieAbout creates or extends a fork of a ledger, and serves it to some nodes.
 func (c *chance) lieAbout(z *zone) {
 	if c.r.IntN(2) == 0 && len(z.forks) < map[bool]int{false: 3, true: 1}[c.split] {
 		src := z.serves(c.world, "")
@@ -169,7 +168,7 @@ func (c *chance) lieAbout(z *zone) {
 	}
 }
 
-// heal ends all trouble; what was shown to whom stays.
+// heal ends all faults. Nodes that follow a fork keep following it.
 func (c *chance) heal() {
 	c.t.Helper()
 	for _, n := range c.all() {
@@ -208,7 +207,7 @@ func (c *chance) heal() {
 	}
 }
 
-// signedTwice are pairs of bodies, cosigned by one honest region, that contradict.
+// signedTwice returns the pairs of contradicting bodies that one honest region has cosigned.
 func (c *chance) signedTwice() (found []string) {
 	c.t.Helper()
 	byRegion := map[string][]*checkpoint.Checkpoint{}
@@ -246,9 +245,9 @@ func (c *chance) attested() {
 	}
 }
 
-// TestSafetyAndProgress: with fewer than a third of the regions lying, no two certificates
-// contradict and no honest region signs two things, whatever is lost, replayed, restarted or shown
-// to whom; and when the network heals, all is certified.
+// TestSafetyAndProgress: fewer than a third of the regions lie, and messages are lost and replayed, nodes restart and forks are served.
+// No two certificates may contradict each other, and no honest region may sign contradicting checkpoints. After the network heals,
+// everything must be certified.
 func TestSafetyAndProgress(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -287,8 +286,8 @@ func TestSafetyAndProgress(t *testing.T) {
 	}
 }
 
-// TestMoreThanAThirdContradict: 2q−N liars can have two certificates that contradict, and the
-// search of the test above finds them: it would notice.
+// TestMoreThanAThirdContradict: 2q−N liars can get two contradicting certificates. The search of the test above must find them, which
+// shows that it works.
 func TestMoreThanAThirdContradict(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)

@@ -11,8 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 )
 
-// note remembers what was sent, and makes every certificate that can be made of it: whoever wants
-// to contradict the region has all cosignatures that were ever given.
+// note records a sent message and makes every possible certificate, because an attacker has all cosignatures that were ever sent.
 func (w *world) note(from string, data []byte) {
 	w.t.Helper()
 	w.sent = append(w.sent, packet{from: from, data: data})
@@ -57,7 +56,7 @@ func (w *world) cosigned(s *attest.Statement) {
 	w.certified(s.Origin, made)
 }
 
-// cosignBlindly is what a lying region does: it votes for everything.
+// cosignBlindly votes for everything, as a lying region does.
 func (w *world) cosignBlindly(name string, c *checkpoint.Checkpoint) {
 	w.t.Helper()
 	if c.Region() == name {
@@ -70,8 +69,7 @@ func (w *world) cosignBlindly(name string, c *checkpoint.Checkpoint) {
 	w.publish(name, attest.Topic{Name: attest.TopicVotes, Region: c.Region()}, data)
 }
 
-// contradictions are pairs of certificates of one origin of which neither covers a prefix of the
-// other, by the ledgers that the origin has.
+// contradictions returns the pairs of certificates of one origin in which neither covers a prefix of the other.
 func (w *world) contradictions() (found []string) {
 	w.t.Helper()
 	for _, origin := range w.names() {

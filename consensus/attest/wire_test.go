@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/internal/testfed"
 )
 
-// statements is one good message of each kind about region a of a federation.
+// statements returns one valid message of each kind about region a.
 func statements(tb testing.TB, fed *testfed.Federation) map[attest.Kind][]byte {
 	tb.Helper()
 	doc := fed.Document
@@ -55,7 +55,7 @@ func TestMessagesAreSignedWithin(t *testing.T) {
 		if err != nil || s.Kind != kind || s.Origin != "a" {
 			t.Fatalf("kind %d: %+v, %v", kind, s, err)
 		}
-		// Any bit counts, except where it makes the message one of another version.
+		// Changing any bit makes the message invalid, unless it changes the version.
 		for i := range data {
 			for bit := range 8 {
 				bad := bytes.Clone(data)
@@ -68,7 +68,7 @@ func TestMessagesAreSignedWithin(t *testing.T) {
 	}
 }
 
-// TestOtherDocumentsAreNobodysFault: a validator rejects only what no document makes good.
+// TestOtherDocumentsAreNobodysFault: a validator rejects only messages that are invalid under every document.
 func TestOtherDocumentsAreNobodysFault(t *testing.T) {
 	fed := testfed.New(4, 1)
 	next := testfed.New(4, 1, testfed.Later(2))
@@ -81,7 +81,7 @@ func TestOtherDocumentsAreNobodysFault(t *testing.T) {
 			t.Errorf("kind %d of a newer version: %v", kind, err)
 		}
 	}
-	// Meant under this document, and made under another.
+	// The message names this document, but was signed under another.
 	m, err := attest.DecodeMessage(statements(t, fed)[attest.KindCheckpoint])
 	if err != nil {
 		t.Fatal(err)
@@ -174,7 +174,7 @@ func TestExchangeLimits(t *testing.T) {
 	}
 }
 
-// FuzzOpen: whatever comes, it is read or refused; what is read is written back the same.
+// FuzzOpen: every input is either refused, or decoded to a message that encodes to the same bytes.
 func FuzzOpen(f *testing.F) {
 	fed := testfed.New(4, 1)
 	for _, data := range statements(f, fed) {
@@ -192,7 +192,7 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// FuzzExchanged: a machine takes any exchange, and stays within its bounds.
+// FuzzExchanged: a machine stays within its limits after any exchange.
 func FuzzExchanged(f *testing.F) {
 	w := newWorld(f, 4, 1)
 	n := w.nodes["b-1"]

@@ -32,7 +32,7 @@ func virtual(t *testing.T, regions int, gossip bool, test func(t *testing.T, f *
 	})
 }
 
-// exchanged is how many exchanges the drivers asked for, by outcome.
+// exchanged returns the number of exchanges that the drivers requested, by outcome.
 func (f *testFederation) exchanged(outcome string) (n float64) {
 	for _, v := range f.all() {
 		if v.d != nil {
@@ -80,7 +80,7 @@ func TestGossipAlone(t *testing.T) {
 			t.Errorf("%v exchanges were asked for although gossip worked", asked)
 		}
 		for _, v := range f.zones["a"].voters {
-			// One that follows may learn what the majority agreed on only after the certificate, and measures nothing then.
+			// A follower may learn of the majority's agreement only after the certificate. It then measures nothing.
 			if n := metric(t, v.registry, "bizra_attest_certificate_seconds", ""); n > 3 || n < 3 && f.zones["a"].leads(v) {
 				t.Errorf("voter %d measured %v certificates", v.node.Index, n)
 			}
@@ -96,7 +96,7 @@ func TestGossipAlone(t *testing.T) {
 	})
 }
 
-// TestStreamsAlone: with every message of gossip lost, streams bring all that is needed.
+// TestStreamsAlone: if all gossip is lost, streams deliver everything.
 func TestStreamsAlone(t *testing.T) {
 	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		for _, name := range []string{"a", "c"} {
@@ -110,7 +110,7 @@ func TestStreamsAlone(t *testing.T) {
 	})
 }
 
-// TestLeaderIsReached: exchanges take turns among voters, one of which is down and one of which leads.
+// TestLeaderIsReached: exchanges rotate among the voters, so they reach the leader even if another voter is down.
 func TestLeaderIsReached(t *testing.T) {
 	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		for _, name := range []string{"b", "c", "d"} {
@@ -127,8 +127,7 @@ func TestLeaderIsReached(t *testing.T) {
 	})
 }
 
-// TestExchangesTakeTurns: where the voter that comes first is down and no leader calls of itself, another
-// of the region is asked.
+// TestExchangesTakeTurns: if the first voter of a region is down and its leader starts no exchange, another voter is asked.
 func TestExchangesTakeTurns(t *testing.T) {
 	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		for _, name := range []string{"b", "c", "d"} {
@@ -165,7 +164,7 @@ func TestLeaderChangesAndRestarts(t *testing.T) {
 	})
 }
 
-// TestRegionCutOff goes on and is attested after it is back.
+// TestRegionCutOff: a region that is cut off continues, and is attested when it is back.
 func TestRegionCutOff(t *testing.T) {
 	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		f.net.CutOff("a", true, true)
@@ -187,8 +186,8 @@ func TestRegionCutOff(t *testing.T) {
 	})
 }
 
-// TestSlowOwnerLosesNothingThatCounts: while the owner is held up, what is told stays bounded, and
-// afterwards the machine knows all that was applied.
+// TestSlowOwnerLosesNothingThatCounts: while the owning goroutine is blocked, the queue of events stays bounded. Afterwards, the machine
+// knows everything that was applied.
 func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		v := f.zones["b"].voters[0]
@@ -233,7 +232,7 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 	})
 }
 
-// TestFailureStops: storage that fails ends attestation, once, and Close still returns.
+// TestFailureStops: a storage error stops attestation and is reported once. Close still returns.
 func TestFailureStops(t *testing.T) {
 	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		v := f.zones["a"].voters[0]
@@ -276,7 +275,7 @@ func (b *broken) Own(fn func(*fsm.View) error) error {
 	return b.Views.Own(fn)
 }
 
-// TestStrangersAreNotAnswered, nor the own region, nor an exchange of another version.
+// TestStrangersAreNotAnswered: a node refuses exchanges from strangers, from its own region, and of another version.
 func TestStrangersAreNotAnswered(t *testing.T) {
 	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		a, b := f.zones["a"].voters, f.zones["b"].voters
@@ -313,7 +312,7 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 	})
 }
 
-// TestPlacesAreBounded: what finds no place is dropped and counted.
+// TestPlacesAreBounded: input that does not fit is dropped and counted.
 func TestPlacesAreBounded(t *testing.T) {
 	virtual(t, 4, true, func(t *testing.T, f *testFederation) {
 		v := f.zones["a"].voters[0]
@@ -357,7 +356,7 @@ func TestPlacesAreBounded(t *testing.T) {
 	})
 }
 
-// lent is a state that only one at once may read: who holds it is like a snapshot that replaces it.
+// lent is a state that only one reader at a time may hold. Holding it simulates a snapshot that replaces it.
 type lent struct {
 	attest.Views
 	held chan struct{}

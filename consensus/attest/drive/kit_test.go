@@ -19,13 +19,12 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// testFederation is voters with real state machines on a network in memory. Its Rafts commit at
-// once, and copies follow at once.
+// testFederation has voters with real state machines on an in-memory network. Raft commits at once, and copies follow at once.
 type testFederation struct {
 	t     *testing.T
 	net   *testnet.Net
 	zones map[string]*zone
-	// gossip hands what is published to everybody; without it, everything is lost.
+	// gossip delivers published messages to all nodes. If it is false, they are lost.
 	gossip bool
 }
 
@@ -240,7 +239,7 @@ func (z *zone) propose(by *voter, command []byte) error {
 	return nil
 }
 
-// apply applies what is committed on every voter, and tells their drivers.
+// apply applies the committed commands on every voter, and notifies their drivers.
 func (z *zone) apply() {
 	z.mu.Lock()
 	defer z.mu.Unlock()
@@ -262,7 +261,7 @@ func (z *zone) apply() {
 	}
 }
 
-// seal grows the ledger by an entry, seals it and has everybody follow.
+// seal appends an entry, seals it and updates all copies.
 func (z *zone) seal() {
 	z.mu.Lock()
 	now := time.Now().UnixMilli()
@@ -330,7 +329,7 @@ func (v *voter) follow(z *zone) error {
 	})
 }
 
-// within waits in virtual time until something holds.
+// within waits in virtual time until a condition is true.
 func (f *testFederation) within(limit time.Duration, what string, holds func() bool) time.Duration {
 	f.t.Helper()
 	begin := time.Now()
@@ -351,8 +350,8 @@ func (f *testFederation) within(limit time.Duration, what string, holds func() b
 	return time.Since(begin)
 }
 
-// certified reports whether all voters of a region know so many of its seals to be certified, and
-// the other regions' leaders, or with gossip all their voters, so many of its entries.
+// certified reports whether all voters of a region know that the given number of its seals is certified. The other regions' leaders, or
+// with gossip all their voters, must know the same of the given number of entries.
 func (z *zone) certified(seals int64) bool {
 	size := int64(0)
 	for _, v := range z.voters {

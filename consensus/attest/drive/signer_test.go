@@ -27,8 +27,8 @@ func (k token) Sign(message []byte) ([64]byte, error) {
 	return k.PrivateKey.Sign(message)
 }
 
-// TestKeysInAToken: regions sign with tokens. While that of the origin, or of the regions that cosign, is pulled out, no certificate is made;
-// afterwards it is, without a restart. The machine is never blocked.
+// TestKeysInAToken: regions sign with tokens. While the token of the origin or of the cosigning regions is removed, there is no
+// certificate. When it is back, there is one, without a restart. The machine is never blocked.
 func TestKeysInAToken(t *testing.T) {
 	for _, c := range []struct {
 		name   string
