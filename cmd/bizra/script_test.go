@@ -115,7 +115,7 @@ func eventually(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 1 {
 		ts.Fatalf("usage: eventually COMMAND ARG…")
 	}
-	tick := time.NewTicker(100 * time.Millisecond)
+	tick := time.NewTicker(300 * time.Millisecond) // each try starts processes
 	defer tick.Stop()
 	for deadline := time.Now().Add(nodeReadyWithin); ; <-tick.C {
 		err := ts.Exec(args[0], args[1:]...)

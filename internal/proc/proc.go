@@ -215,20 +215,26 @@ func (n *Node) LogTail(lines int) string {
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
-// Poll calls try every few milliseconds until it returns nil. When ctx ends, Poll returns the last error of try.
+// Poll calls try until it returns nil. It pauses longer after a slow try, such as one that starts a process, so that waiting takes
+// little processor time. When ctx ends, Poll returns the last error of try.
 func Poll(ctx context.Context, what string, try func(ctx context.Context) error) error {
 	for {
+		began := time.Now()
 		err := try(ctx)
 		if err == nil {
 			return nil
 		}
-		if stopped := periodic.Sleep(ctx, pollEvery); stopped != nil {
+		if stopped := periodic.Sleep(ctx, min(pollPauseMin+pollPauseShare*time.Since(began), pollPauseMax)); stopped != nil {
 			return fmt.Errorf("%s: %w: %w", what, stopped, err)
 		}
 	}
 }
 
-const pollEvery = 20 * time.Millisecond
+const (
+	pollPauseMin   = 20 * time.Millisecond
+	pollPauseMax   = 300 * time.Millisecond
+	pollPauseShare = 8 // times the duration of a try
+)
 
 // Field returns the value of the first line "name: value" in a file below /proc, or "" if there is none.
 func Field(file, name string) string {
