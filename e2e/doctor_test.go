@@ -53,7 +53,7 @@ func TestDoctorOfARegion(t *testing.T) {
 func TestDoctorOfFolders(t *testing.T) {
 	t.Parallel()
 	u := newUser(t)
-	u.must("up", "--yes")
+	u.up()
 	examine := func(want int, line string, args ...string) {
 		t.Helper()
 		out, errOut, code := u.run(append([]string{"doctor", "--cli", "claude"}, args...)...)

@@ -13,7 +13,7 @@ import (
 // standIn replaces the Makefile in the tours, because the programs are already built. The tour's shell has no terminal, so
 // bizra cannot ask questions.
 const standIn = `build:
-	@mkdir -p bin && cp $(PROGRAMS_BUILT) bin/
+	@mkdir -p bin && { ln $(PROGRAMS_BUILT) bin/ 2>/dev/null || cp $(PROGRAMS_BUILT) bin/; }
 up: build
 	@bin/bizra up --yes
 `

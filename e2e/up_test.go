@@ -134,7 +134,7 @@ func TestExport(t *testing.T) {
 	}))
 	defer receiver.Close()
 	u := newUser(t)
-	u.must("up", "--yes")
+	u.up()
 	u.call("c1", "go test ./shop")
 	u.env = []string{"OTEL_EXPORTER_OTLP_HEADERS=authorization=Bearer%20s3cret"}
 	if out := u.must("hook", "export", receiver.URL); !strings.Contains(out, "calls are sent to "+receiver.URL) {
@@ -162,7 +162,7 @@ func TestUpForTwoUsers(t *testing.T) {
 	t.Parallel()
 	ada, bob := newUser(t), newUser(t)
 	for _, u := range []*user{ada, bob} {
-		u.must("up", "--yes")
+		u.up()
 	}
 	ada.call("c1", "go vet ./...")
 	ada.awaitRecorded(ada.client(), 1)
@@ -214,7 +214,7 @@ func TestJoinTeam(t *testing.T) {
 	team := Found(t, Options{Name: "acme", Voters: 1})
 	node := team.Voters[0]
 	u := newUser(t)
-	u.must("up", "--yes")
+	u.up()
 	u.call("c1", "git status")
 	u.awaitRecorded(u.client(), 1)
 
@@ -268,7 +268,7 @@ func TestJoinTeam(t *testing.T) {
 
 	// A user who leaves before being registered loses nothing.
 	other := newUser(t)
-	other.must("up", "--yes")
+	other.up()
 	other.must("join", node.Ready.Address)
 	other.call("c1", "go build ./...")
 	if s := other.status(); s.Unsent == 0 {

@@ -92,6 +92,13 @@ func (u *user) must(args ...string) string {
 	return stdout
 }
 
+// up runs `bizra up --yes` with the programs already in place. Copying and syncing them for each test would stall the disk.
+func (u *user) up() {
+	u.t.Helper()
+	u.placePrograms(filepath.Join(u.home, ".bizra", "bin"))
+	u.must("up", "--yes")
+}
+
 // files returns the content of every file in the home, except bizra's own.
 func (u *user) files() map[string]string {
 	u.t.Helper()
@@ -235,6 +242,14 @@ func (u *user) awaitRecorded(c *client.Client, calls int) {
 func (u *user) buildFolder() string {
 	u.t.Helper()
 	dir := filepath.Join(u.t.TempDir(), "clone", "bin")
+	u.placePrograms(dir)
+	u.program = filepath.Join(dir, "bizra")
+	return filepath.Dir(dir)
+}
+
+// placePrograms links or copies the programs into a folder.
+func (u *user) placePrograms(dir string) {
+	u.t.Helper()
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		u.t.Fatal(err)
 	}
@@ -246,6 +261,4 @@ func (u *user) buildFolder() string {
 			}
 		}
 	}
-	u.program = filepath.Join(dir, "bizra")
-	return filepath.Dir(dir)
 }
