@@ -18,6 +18,7 @@ import (
 
 // Two regions of one voter each copy each other. After a restart they continue, and they rebuild damaged copies.
 func TestVotersCopyTheOtherRegions(t *testing.T) {
+	t.Parallel()
 	fed := testfed.New(2, 1, testfed.Open)
 	homeA, homeB := fed.Home(t, "a", 0), fed.Home(t, "b", 0)
 	a := startNode(t, homeA)

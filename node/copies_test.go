@@ -61,6 +61,7 @@ func TestAFederationOfOneRegionCopiesNothing(t *testing.T) {
 // TestACopyIsBuiltAnewFromFellows: a region may have replaced all voters in the document. Only its ledger has the new ones,
 // and only a copy of the ledger shows them. Here the founders of b are gone, and a voter of a has lost its copy.
 func TestACopyIsBuiltAnewFromFellows(t *testing.T) {
+	t.Parallel()
 	fed := testfed.New(2, 3, testfed.Open)
 	var nodes []*Node
 	var homes, join []string

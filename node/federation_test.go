@@ -21,6 +21,7 @@ func TestStatusShowsAPendingRegion(t *testing.T) {
 
 // TestWhatANodeShowsOfItsFederation runs two regions of one voter each.
 func TestWhatANodeShowsOfItsFederation(t *testing.T) {
+	t.Parallel()
 	fed := testfed.New(2, 1, testfed.Open)
 	homeB := fed.Home(t, "b", 0)
 	a := startNode(t, fed.Home(t, "a", 0))

@@ -80,6 +80,7 @@ func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 
 // TestANodeIsReadyWhenItIsUpToDate starts a voter and a member that are far behind. Rolling restarts and autoscalers depend on this.
 func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
+	t.Parallel()
 	fed := testfed.New(1, 3)
 	var nodes []*Node
 	for i := range 3 {
@@ -149,6 +150,7 @@ func memberHome(t *testing.T, fed *testfed.Federation) string {
 
 // TestAVoterThatWasRemovedSaysSo: the region no longer sends anything to a removed voter, although the network works.
 func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
+	t.Parallel()
 	fed := testfed.New(1, 3)
 	var homes []string
 	var nodes []*Node

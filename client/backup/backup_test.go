@@ -152,6 +152,7 @@ func (r *rig) files() map[string][]byte {
 
 // TestBackup copies a ledger that grows. The directory has exactly the tiles of its checkpoint, as the node serves them.
 func TestBackup(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	total := int64(0)
 	for i, more := range []int{3, 600, 0, 1, 170, 255, 1} {
@@ -211,6 +212,7 @@ func (r *rig) wantTiles(size int64) {
 
 // TestInterruptedBackup ends runs at each request. What was there stays valid, and each run continues where the last one ended.
 func TestInterruptedBackup(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.submit(300)
 	before := r.run().Entries
@@ -257,6 +259,7 @@ func TestInterruptedBackup(t *testing.T) {
 
 // TestDamagedBackup changes or removes each file. An audit finds it, and a run with All repairs it.
 func TestDamagedBackup(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.submit(600)
 	r.run()
@@ -299,6 +302,7 @@ func (r *rig) path(path string) string { return filepath.Join(string(r.dir), pat
 
 // TestBackupKeepsToItsLedger runs backups from nodes with another ledger. The backup must stay as it was.
 func TestBackupKeepsToItsLedger(t *testing.T) {
+	t.Parallel()
 	r, other := newRig(t), newRig(t)
 	r.submit(300)
 	r.run()
@@ -340,6 +344,7 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 
 // TestOnlyABackupIsContinued: a run writes nothing into a directory with other files.
 func TestOnlyABackupIsContinued(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.submit(10)
 	add := func(names ...string) {
@@ -369,6 +374,7 @@ func TestOnlyABackupIsContinued(t *testing.T) {
 
 // TestFullDisk makes writing fail for one file after another.
 func TestFullDisk(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.submit(100)
 	before := r.run().Entries
@@ -390,6 +396,7 @@ func TestFullDisk(t *testing.T) {
 
 // TestTwoBackupsAtOnce runs a second backup into the same directory while the first one reads.
 func TestTwoBackupsAtOnce(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.submit(10)
 	second := r.config()
@@ -406,6 +413,7 @@ func TestTwoBackupsAtOnce(t *testing.T) {
 
 // TestTextsInABackup: a text is in the backup until the region has erased it.
 func TestTextsInABackup(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	say := func(session, text string) *client.Receipt {
 		t.Helper()
@@ -464,6 +472,7 @@ func (r *rig) do(action string, data pci.Value, signer client.Sender) *client.Re
 
 // TestBundleFromABackup creates bundles without a node.
 func TestBundleFromABackup(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.submit(600)
 	r.run()
