@@ -27,7 +27,6 @@ import (
 )
 
 const (
-	// The first rebuild starts at once. The minimum time between further ones doubles from rebuildDelayMin to rebuildDelayMax.
 	rebuildDelayMin = time.Minute
 	rebuildDelayMax = time.Hour
 	regionRetry     = time.Second // between attempts to reach the region
@@ -58,6 +57,7 @@ type Config struct {
 type Member struct {
 	cfg     Config
 	current atomic.Pointer[replica] // nil while no state is open
+	backoff backoff                 // owned by Run
 }
 
 // Open opens the state. Pass the same context to [Member.Run].
@@ -133,50 +133,50 @@ func (m *Member) Rebuild(cause error) {
 	}
 }
 
-// Run follows until ctx ends. If the ledger differs from the region's, it starts again with an empty one.
+// Run follows the region until ctx ends. Whenever the ledger differs from the region's, Run replaces it and follows again.
 func (m *Member) Run(ctx context.Context) error {
-	var notBefore time.Time
-	var pause time.Duration
-	for {
+	for ctx.Err() == nil {
 		r := m.current.Load()
-		err := r.follower.Run(r.following)
+		cause := r.follow()
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // this node is stopping
+			break
 		}
-		if r.following.Err() != nil {
-			err = context.Cause(r.following)
+		if !errors.Is(cause, follow.ErrForked) {
+			return cause
 		}
-		if !errors.Is(err, follow.ErrForked) {
-			return err
-		}
-		suspects := r.follower.Suspects()
-		if r.lastCopy {
-			_ = periodic.Sleep(ctx, time.Until(notBefore)) // the state stays open, so that others can copy what the region has lost
-		} else {
-			m.cfg.Follow.Logger.Error("this node's ledger differs from its region's: it answers no reads until it has copied the ledger again", "suspects", suspects, "error", err)
-		}
-		keep, err := m.discard(ctx, r)
-		if err != nil {
-			return err
-		}
-		if !keep {
-			_ = periodic.Sleep(ctx, time.Until(notBefore))
-		}
-		if ctx.Err() != nil {
-			return nil //nolint:nilerr // as above
-		}
-		if pause = min(2*pause, rebuildDelayMax); time.Since(notBefore) > rebuildDelayMax {
-			pause = rebuildDelayMin // the previous rebuild was long ago
-		}
-		notBefore = time.Now().Add(pause)
-		if err := m.open(ctx, suspects, keep); err != nil {
+		if err := m.replace(ctx, r, cause); err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
-// discard closes and removes the state, unless it may be the last copy of certified entries that the region has lost.
-func (m *Member) discard(ctx context.Context, r *replica) (keep bool, err error) {
+// replace closes a replica whose ledger differs from the region's, and opens the next one. That one starts with an empty ledger, or
+// with the same ledger if it may be the last copy. replace opens nothing if ctx ends.
+func (m *Member) replace(ctx context.Context, old *replica, cause error) error {
+	suspects := old.follower.Suspects()
+	if old.lastCopy {
+		m.backoff.wait(ctx) // before the state is closed, so that others can copy what the region has lost
+	} else {
+		m.cfg.Follow.Logger.Error("this node's ledger differs from its region's: it answers no reads until it has copied the ledger again", "suspects", suspects, "error", cause)
+	}
+	lastCopy, err := m.discard(ctx, old)
+	if err != nil {
+		return err
+	}
+	if !lastCopy {
+		m.backoff.wait(ctx) // after the state is removed, so that no read sees the wrong ledger
+	}
+	if ctx.Err() != nil {
+		return nil //nolint:nilerr // this node is stopping
+	}
+	m.backoff.restart()
+	return m.open(ctx, suspects, lastCopy)
+}
+
+// discard closes the state, and asks the region for the certified part of this ledger. If the region has the same entries, discard removes
+// the state. Otherwise the state may be the last copy of these entries, and stays on the disk.
+func (m *Member) discard(ctx context.Context, r *replica) (lastCopy bool, err error) {
 	var here read.Prefix
 	err = fsm.WithView(r, func(v *fsm.View) error {
 		size, err := v.CertifiedSize()
@@ -204,4 +204,21 @@ func (m *Member) discard(ctx context.Context, r *replica) (keep bool, err error)
 		}
 	}
 	return false, m.cfg.Remove()
+}
+
+// backoff keeps rebuilds apart. The first one starts at once. The delay between further ones doubles from rebuildDelayMin to rebuildDelayMax.
+type backoff struct {
+	delay time.Duration
+	until time.Time // the next rebuild may start then
+}
+
+func (b *backoff) wait(ctx context.Context) { _ = periodic.Sleep(ctx, time.Until(b.until)) }
+
+// restart begins the next delay.
+func (b *backoff) restart() {
+	b.delay = min(2*b.delay, rebuildDelayMax)
+	if time.Since(b.until) > rebuildDelayMax { // there was no rebuild for a long time
+		b.delay = rebuildDelayMin
+	}
+	b.until = time.Now().Add(b.delay)
 }

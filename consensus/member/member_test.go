@@ -3,6 +3,7 @@ package member
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
@@ -82,4 +83,25 @@ func TestAStartingNodeKnowsNothing(t *testing.T) {
 	if age := new(Member).Age(); age < 24*time.Hour {
 		t.Errorf("it says that it knew all %v ago", age)
 	}
+}
+
+func TestRebuildsBackOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b backoff
+		rebuild := func(minutes int) {
+			t.Helper()
+			began := time.Now()
+			b.wait(t.Context())
+			b.restart()
+			if waited := time.Since(began); waited != time.Duration(minutes)*time.Minute {
+				t.Errorf("the rebuild waited %v, want %d minutes", waited, minutes)
+			}
+		}
+		for _, minutes := range []int{0, 1, 2, 4, 8, 16, 32, 60, 60} {
+			rebuild(minutes)
+		}
+		<-time.After(3 * time.Hour)
+		rebuild(0)
+		rebuild(1)
+	})
 }

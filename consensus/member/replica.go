@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,12 @@ type replica struct {
 	applying sync.Mutex // held while the state changes
 	ended    bool       // under applying: the state is closed or about to be
 	compared int64      // under applying: the size of the largest certificate that was compared with the ledger
+}
+
+// follow runs the follower, and returns why it stopped: its own error, or the one passed to abandon.
+func (r *replica) follow() error {
+	err := r.follower.Run(r.following)
+	return cmp.Or(context.Cause(r.following), err)
 }
 
 func (r *replica) OfferDocument(canonical []byte) error {
