@@ -309,9 +309,9 @@ linters:
             - "!${config-path}/pci/sign.go"
           deny:
             - pkg: crypto/rand
-              desc: nodes draw different numbers; derive them from the log entry
+              desc: nodes draw different numbers; derive them from the Raft entry
             - pkg: math/rand
-              desc: nodes draw different numbers; derive them from the log entry
+              desc: nodes draw different numbers; derive them from the Raft entry
             - pkg: hash/maphash
               desc: processes have different seeds
             - pkg: os
@@ -510,7 +510,7 @@ linters:
           msg: return an error; only main ends the process
         # These are forbidden only in the state machine and the envelope; see the exclusions.
         - pattern: ^time\.(Now|Since|Until|After|AfterFunc|Tick|NewTimer|NewTicker)$|^context\.With(Timeout|Deadline)
-          msg: "not deterministic: take the time from the log entry"
+          msg: "not deterministic: take the time from the Raft entry"
         - pattern: ^time\.(Unix|UnixMilli|UnixMicro|Local|LoadLocation|Time\.Local)$
           msg: "not deterministic: the time zone is the machine's"
         - pattern: ^math\.((Cos|Sin|Tan|Acos|Asin|Atan)h?|Atan2|Sincos|Cbrt|Hypot|Pow|Pow10|Exp|Exp2|Expm1|Log|Log10|Log1p|Log2|Gamma|Lgamma|Erf\w*|[JY][01n]|FMA)$

@@ -25,7 +25,7 @@ import (
 const (
 	formVersion  = 5                // version of the tables; an index with another one is rebuilt
 	readersMax   = 2                // concurrent searches; few, so that a voter has time for its work
-	busyTimeout  = 10 * time.Second // wait for the lock of another process
+	busyTimeout  = 10 * time.Second // wait for the file lock of another process
 	searchWithin = 5 * time.Second
 	readerAge    = time.Minute // a connection is then opened again, in case the file was replaced
 )

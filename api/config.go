@@ -60,7 +60,7 @@ type Config struct {
 
 	// Access controls what each sender may do. Without it, everybody may do everything except read entries.
 	Access *access.Control
-	// Origin is <federation>/<region>. Reader tokens must name it.
+	// Origin is the origin line without a generation: <federation>/<region>. Reader tokens must name it.
 	Origin string
 	// Readers are the public keys whose tokens give access to ledger entries.
 	Readers [][32]byte

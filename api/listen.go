@@ -24,7 +24,7 @@ func Listen(address string) (net.Listener, error) {
 }
 
 // ListenSocket listens on a Unix socket that only this user can open. It replaces the socket of an earlier process,
-// so the caller must hold a lock that prevents other processes from listening there.
+// so the caller must hold a file lock that prevents other processes from listening there.
 func ListenSocket(path string) (net.Listener, error) {
 	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != fs.ModeSocket {
 		return nil, fmt.Errorf("listen on %s: this file is not a socket: move it away", path)

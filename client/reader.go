@@ -29,7 +29,7 @@ func readerMessage(origin string, expiresUnix int64) []byte {
 // ReaderToken returns a token with which the holder of a reader key can read a region's entries until it expires.
 // The node must list the key. Send the token as Authorization: Bearer TOKEN. Anybody who has it can use it.
 //
-// The origin is <federation>/<region>. The expiry is rounded down to seconds.
+// origin is the origin line, <federation>/<region>. The expiry is rounded down to seconds.
 func ReaderToken(key pci.Signer, origin string, expires time.Time) (string, error) {
 	signature, err := key.Sign(readerMessage(origin, expires.Unix()))
 	if err != nil {
@@ -42,7 +42,7 @@ func readerText(public [32]byte, expiresUnix int64, sig [64]byte) string {
 	return fmt.Sprintf("%x.%d.%x", public, expiresUnix, sig)
 }
 
-// CheckReaderToken checks the signature, the origin and the expiry of a token, and returns the key that signed it.
+// CheckReaderToken checks the signature, the origin line and the expiry of a token, and returns the key that signed it.
 // The caller must check that this key may read. The error matches [ErrReaderToken].
 func CheckReaderToken(token, origin string, now time.Time) (key [32]byte, err error) {
 	parts := strings.Split(token, ".")

@@ -31,7 +31,7 @@ const (
 	kindLocks    = 10
 )
 
-// Command is a Raft log entry.
+// Command is a Raft entry.
 type Command struct {
 	Index uint64 // Raft index
 	Term  uint64

@@ -55,7 +55,7 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 type Seal struct {
 	_              struct{} `cbor:",toarray"`
 	Number         int64    // from 0
-	Origin         string   // <federation>/<region>
+	Origin         string   // the origin line: <federation>/<region>
 	Size           int64    // number of entries
 	Root           [32]byte // RFC 6962 root of these entries
 	State          [32]byte // state commitment after these entries

@@ -160,5 +160,5 @@ func acquire(ctx context.Context, path string, poll time.Duration) (*os.File, er
 	}
 }
 
-// errBusy indicates that another process held a lock for too long.
+// errBusy indicates that another process held a file lock for too long.
 var errBusy = errors.New("another hook process is running")

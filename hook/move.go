@@ -32,7 +32,7 @@ func (h *Home) Move(ctx context.Context, from, to string, change func(*Config)) 
 		if err != nil {
 			return 0, fmt.Errorf("move the hooks to another region: %w", err)
 		}
-		defer l.Close() //nolint:gocritic // both locks are held until the function returns
+		defer l.Close() //nolint:gocritic // both file locks are held until the function returns
 	}
 	next := h.Config
 	change(&next)

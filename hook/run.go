@@ -26,7 +26,7 @@ type Options struct {
 	Reached func(point string)
 }
 
-// recordWithin limits how long an event may wait for locks. CLIs wait longer for their hooks.
+// recordWithin limits how long an event may wait for file locks. CLIs wait longer for their hooks.
 const recordWithin = 10 * time.Second
 
 // Run handles one event of an agent CLI and returns the exit code. It blocks an event that it cannot read, because that may be a tool call.

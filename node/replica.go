@@ -122,7 +122,7 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 	return err == nil
 }
 
-// onApplied is called with every result of the state machine, on the goroutine that applies log entries.
+// onApplied is called with every result of the state machine, on the goroutine that applies Raft entries.
 func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.metrics.Applied(res)
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)

@@ -69,7 +69,7 @@ func (s *state) openMemberState(dir string) (MemberState, error) {
 }
 
 func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
-	onFatal := func(err error) { go s.node.fail(err) } // the caller may hold the store's locks
+	onFatal := func(err error) { go s.node.fail(err) } // the caller may hold the store's mutexes
 	return pebblestore.Options{Series: fsm.Series(), MemTableBytes: memTableBytes, Logger: s.node.log, OnFatal: onFatal}
 }
 

@@ -214,7 +214,7 @@ func (a *Access) Admit(p peer.ID, text []byte) (*Credential, error) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	// Check again under the lock, because the document may have changed.
+	// Check again under the mutex, because the document may have changed.
 	if now := a.Document(); now != d {
 		if err := c.Invitation.checkDocument(now); err != nil {
 			return nil, err

@@ -122,7 +122,7 @@ func (h *Handler) load() {
 	}
 }
 
-// contentPolicy forbids content from other origins, inline scripts, and frames that contain the page.
+// contentPolicy forbids content from other HTTP origins, inline scripts, and frames that contain the page.
 const contentPolicy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 // ServeHTTP implements [http.Handler].

@@ -30,7 +30,7 @@ func copyLog(from *raft.InmemStore) (*raft.InmemStore, error) {
 	for i := max(1, first); i <= last; i++ {
 		log := new(raft.Log)
 		if err := errors.Join(from.GetLog(i, log), to.StoreLog(log)); err != nil {
-			return nil, fmt.Errorf("copy log entry %d: %w", i, err)
+			return nil, fmt.Errorf("copy Raft entry %d: %w", i, err)
 		}
 	}
 	// A store in memory fails only for a missing key, and Raft treats that like the zero value.

@@ -64,7 +64,7 @@ func (m *machineState) tearsWrite() bool {
 	return true
 }
 
-// tear writes the first half of the log entries and then disables the disk. It never writes half an entry, because a log
+// tear writes the first half of the Raft entries and then disables the disk. It never writes half an entry, because a log
 // drops that when it opens.
 func (l *raftLog) tear(logs []*raft.Log) error {
 	l.mount.disk.mu.Lock()

@@ -52,7 +52,7 @@ func (l *Liar) Replace(from, to string) error {
 	return nil
 }
 
-// ChangeTimes makes the region's leader write other times into its log entries. Nil restores the correct ones.
+// ChangeTimes makes the region's leader write other times into its Raft entries. Nil restores the correct ones.
 func (l *Liar) ChangeTimes(change func(millis int64) int64) {
 	if change == nil {
 		l.times.Store(nil)
@@ -96,7 +96,7 @@ func (l *Liar) Tell(ctx context.Context, region string, messages ...[]byte) (tol
 	return told, err
 }
 
-// changeTimes changes the times in log entries that the region's leader appends. The leader also applies and sends these objects.
+// changeTimes changes the times in Raft entries that the region's leader appends. The leader also applies and sends these objects.
 func (l *Liar) changeTimes(logs []*raft.Log) error {
 	change := l.times.Load()
 	if change == nil {

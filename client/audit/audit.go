@@ -146,7 +146,7 @@ func (a *audit) newest(ctx context.Context) (err error) {
 	return nil
 }
 
-// ledgerOf returns the origin of a checkpoint's ledger without the region's generation. The document in force determines that.
+// ledgerOf returns the origin line of a checkpoint without the region's generation. The document in force determines that.
 func ledgerOf(c *checkpoint.Checkpoint) string { return checkpoint.Origin(c.Federation(), c.Region()) }
 
 // resume checks that the node's ledger continues the one of an earlier audit.

@@ -88,7 +88,7 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 		return fmt.Errorf("read the directory of the backup: %w", err)
 	}
 	allowed := []string{"lost+found"} // an empty file system has it
-	// Other folders have "documents" or "texts" too. Every run makes the lock first, and a copy without the lock has tiles.
+	// Other folders have "documents" or "texts" too. Every run makes the lock file first, and a copy without that file has tiles.
 	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == lockName || f.Name() == tilesName }) {
 		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName, textsName)
 	}

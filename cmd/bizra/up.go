@@ -356,7 +356,7 @@ func (h *installation) start(cmd *cobra.Command, restart bool) error {
 
 const (
 	serviceStartsWithin = time.Minute
-	serviceDiesWithin   = 5 * time.Second // by then, a process without the lock has ended
+	serviceDiesWithin   = 5 * time.Second // by then, a process without the file lock has ended
 	servicePoll         = 50 * time.Millisecond
 )
 

@@ -44,7 +44,7 @@ var ErrRefusal = errors.New("not a refusal")
 type SignedRefusal struct {
 	_          struct{} `cbor:",toarray"`
 	Region     string   // that refuses
-	Origin     string   // <federation>/<region> of the checkpoint
+	Origin     string   // origin line of the checkpoint
 	Document   int64    // version of the federation document that has the cosign key
 	Size       int64    // of the checkpoint
 	BodyDigest [32]byte // of the checkpoint, see [BodyDigest]
@@ -61,7 +61,7 @@ func (r *SignedRefusal) check() error {
 	detailOK := len(r.Detail) <= DetailBytesMax && utf8.ValidString(r.Detail) && strings.IndexFunc(r.Detail, unicode.IsControl) < 0
 	switch {
 	case !federation.IsName(r.Region) || !federation.IsName(name) || !federation.IsName(origin):
-		return fmt.Errorf("%w: region %.70q of origin %.140q", ErrRefusal, r.Region, r.Origin)
+		return fmt.Errorf("%w: region %.70q of origin line %.140q", ErrRefusal, r.Region, r.Origin)
 	case r.Region == origin:
 		return fmt.Errorf("%w: region %q refuses its own checkpoint", ErrRefusal, r.Region)
 	case r.Document < 1 || r.Size < 1:

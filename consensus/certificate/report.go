@@ -81,7 +81,7 @@ func VerifyBundle(text []byte, doc *federation.Document) *BundleReport {
 	a.step("certificate", "the signatures of the origin and of the regions that executed its ledger again", fmt.Sprintf("the document's keys, %d of %d regions needed",
 		federation.Quorum(len(doc.Regions)), len(doc.Regions)), a.certificate)
 	a.step("inclusion", "the entry's leaf hash and the path from it", "the certified root of the ledger", a.inclusion)
-	a.step("entry", "the region, index and time in the entry", "the certificate's origin and time, and the position in the tree", a.entry)
+	a.step("entry", "the region, index and time in the entry", "the certificate's origin line and time, and the position in the tree", a.entry)
 	a.step("signature", "the proof's signature over its digest", "the public key in the proof", a.signature)
 	if len(a.bundle.Texts) > 0 {
 		a.step("texts", "the texts beside the proof, with the salts of their digests", "the digests in the proof", a.texts)

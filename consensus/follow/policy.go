@@ -23,7 +23,7 @@ func (c *Copy) peers() []peer.ID {
 		return ids
 	}
 	wanted, has := cfg.Certified(c.region), c.Status().Size
-	_ = fsm.WithView(cfg.Own, func(own *fsm.View) error { // without a lock, the certified size decides
+	_ = fsm.WithView(cfg.Own, func(own *fsm.View) error { // if this region has not voted for it, the certified size decides
 		lock, err := own.Lock(c.region)
 		if err == nil {
 			wanted = max(wanted, lock.Last.Size)

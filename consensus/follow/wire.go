@@ -151,7 +151,7 @@ func (w *wireSeal) check() error {
 	case len(w.Root) != 32 || len(w.State) != 32 || len(w.DocumentDigest) != 32:
 		return fmt.Errorf("%w: a seal with a hash that does not have 32 bytes", ErrMalformed)
 	case len(w.Origin) == 0 || len(w.Origin) > originBytesMax:
-		return fmt.Errorf("%w: a seal whose origin has %d bytes", ErrMalformed, len(w.Origin))
+		return fmt.Errorf("%w: a seal whose origin line has %d bytes", ErrMalformed, len(w.Origin))
 	}
 	return nil
 }

@@ -87,7 +87,7 @@ type keysRequest struct {
 	Document   [32]byte `cbor:"2,keyasint"` // digest of the sender's federation document
 	LogSeed    seed     `cbor:"3,keyasint"` // zero if the key cannot be sent
 	CosignSeed seed     `cbor:"4,keyasint"` // the same
-	Entry      int64    `cbor:"5,keyasint"` // index of the entry that makes the receiver a voter
+	Entry      int64    `cbor:"5,keyasint"` // index of the ledger entry that makes the receiver a voter
 	Senders    []string `cbor:"6,keyasint"` // peer IDs of the region's current voters
 	// Signature is by the region's log key, if a key cannot be sent. Otherwise, the keys show that the sender is a voter.
 	Signature []byte `cbor:"7,keyasint,omitempty"`
@@ -112,14 +112,14 @@ type keysResponse struct {
 	Started bool `cbor:"1,keyasint,omitempty"` // by this call; false: it was started before
 }
 
-// namedBy returns [ErrKeysRefused] unless the entry makes the node a voter and an operator of the region signed it.
+// namedBy returns [ErrKeysRefused] unless the ledger entry makes the node a voter and an operator of the region signed it.
 func namedBy(v StateView, regionName string, node federation.Key, index int64) error {
 	refused := func(format string, args ...any) error {
-		return fmt.Errorf("%w: entry %d: %w", ErrKeysRefused, index, fmt.Errorf(format, args...))
+		return fmt.Errorf("%w: ledger entry %d: %w", ErrKeysRefused, index, fmt.Errorf(format, args...))
 	}
 	e, err := v.Entry(index)
 	if err != nil {
-		return fmt.Errorf("read entry %d: %w", index, err)
+		return fmt.Errorf("read ledger entry %d: %w", index, err)
 	}
 	if e.Kind != fsm.EntryProof || e.Envelope == nil || e.Outcome.Code != pci.Success || e.Region != regionName {
 		return refused("it is not an accepted proof of region %q", regionName)
@@ -159,7 +159,7 @@ type KeySender struct {
 }
 
 // SendKeys sends the region's keys to a node, which then starts Raft as an added node. The node must be a voter in the current state, by
-// an entry that an operator signed. The connection authenticates the node's key. SendKeys can be repeated.
+// a ledger entry that an operator signed. The connection authenticates the node's key. SendKeys can be repeated.
 func (k *KeySender) SendKeys(ctx context.Context, node federation.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, keysTimeout)
 	defer cancel()
@@ -371,7 +371,7 @@ func (t *keyTaker) checkKeys(keys RegionKeys, request *keysRequest) error {
 	return keys.fit(doc, t.cfg.Region)
 }
 
-// checkEntry checks the entry that makes this node a voter, if its ledger contains it yet.
+// checkEntry checks the ledger entry that makes this node a voter, if its ledger contains it yet.
 func (t *keyTaker) checkEntry(ctx context.Context, index int64) error {
 	if index < 0 {
 		return fmt.Errorf("invalid entry index %d", index)

@@ -46,7 +46,7 @@ func wantedVoters(voters []fsm.Voter) []wanted {
 // replaced node is usually dead, and every additional voter makes a majority harder to reach.
 //
 // But the number of voters never falls below a majority of the wanted voters. Otherwise, while two of three voters are replaced,
-// acknowledged entries would be on a single disk. If no voters are wanted, the state is not loaded yet, and nothing is planned.
+// acknowledged Raft entries would be on a single disk. If no voters are wanted, the state is not loaded yet, and nothing is planned.
 func plan(ws []wanted, config []raft.Server, self raft.ServerID) []change {
 	if len(ws) == 0 || len(config) == 0 {
 		return nil

@@ -38,7 +38,7 @@ const (
 type SealSum struct {
 	_      struct{} `cbor:",toarray"`
 	Number int64
-	Size   int64    // entries that it covers
+	Size   int64    // ledger entries that it covers
 	Body   [32]byte // SHA-256 of [fsm.Seal.Body]
 }
 

@@ -37,7 +37,7 @@ type VoteCheck struct {
 	Logger     *slog.Logger
 }
 
-// MayVote implements region.Config.MayVote. It asks the other voters for the last entry that this voter acknowledged
+// MayVote implements region.Config.MayVote. It asks the other voters for the last Raft entry that this voter acknowledged
 // to them. If its disk has fewer entries, the disk is an old copy, which has forgotten votes too. The check ends
 // after voteCheckTimeout, because other voters may be down or starting as well.
 func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {

@@ -305,7 +305,7 @@ func (v *Voters) safe(ctx context.Context, ids []raft.ServerID) error {
 	}
 	asking.Wait()
 	if alive := int(count.Load()); alive <= len(ids)/2 {
-		return fmt.Errorf("too few voters respond to commit entries after this change: %d of %d", alive, len(ids))
+		return fmt.Errorf("too few voters respond to commit Raft entries after this change: %d of %d", alive, len(ids))
 	}
 	return nil
 }

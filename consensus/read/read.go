@@ -1,6 +1,6 @@
 // Package read makes reads linearizable on any node of a region.
 //
-// The node asks the leader for the number of entries and their root (Raft's read index). The leader answers after a
+// The node asks the leader for the number of ledger entries and their root (like Raft's read index). The leader answers after a
 // barrier in its term. The node waits until it has as many entries, compares the root, and reads its own state.
 // A member may have more entries than the leader named. They may come from an untrusted peer, so it checks them with a voter too.
 //
@@ -216,7 +216,7 @@ func (r *Reader) awaitSize(ctx context.Context, size int64) error {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("this node is behind: it has %d of %d entries: %w", r.Feed.Size(), size, ErrNoLeader)
+			return fmt.Errorf("this node is behind: it has %d of %d ledger entries: %w", r.Feed.Size(), size, ErrNoLeader)
 		}
 	}
 }

@@ -139,7 +139,7 @@ func (r *Region) clockSteady() bool {
 	return false
 }
 
-// stampMillis returns the time for a log entry: the wall clock at the last good comparison plus the time since then.
+// stampMillis returns the time for a Raft entry: the wall clock at the last good comparison plus the time since then.
 // A change of the wall clock therefore has no effect before the next comparison.
 func (r *Region) stampMillis() int64 {
 	sample, _ := r.lastGoodClock.Load().(clockSample) // set before the gate opens

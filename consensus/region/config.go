@@ -27,7 +27,7 @@ type Config struct {
 	OpenLog func(dir string) (LogBacking, error)
 
 	AskPeer func(ctx context.Context, id raft.ServerID) (Peer, error)
-	Wall    func() time.Time // reads the wall clock, which gives log entries their times
+	Wall    func() time.Time // reads the wall clock, which gives Raft entries their times
 
 	// KnownVoter reports whether a peer is a voter by evidence other than Raft's configuration. A voter whose log is
 	// behind may not know the current leader yet, and could never learn of it if it refused its entries. Such a peer
@@ -48,9 +48,9 @@ type Config struct {
 	DiskFreeMin int64                           // free bytes that a leader needs to accept proofs; 512 MiB. A negative value disables the check
 	FreeSpace   func(dir string) (Space, error) // free space of a directory's file system; [FreeSpace]
 
-	SnapshotEntries uint64 // log entries between snapshots; 8192
-	SnapshotBytes   uint64 // bytes of log entries between snapshots, if they are reached first; 64 MiB
-	TrailingEntries uint64 // log entries kept after a snapshot, for followers that are slightly behind; 16384
+	SnapshotEntries uint64 // Raft entries between snapshots; 8192
+	SnapshotBytes   uint64 // bytes of Raft entries between snapshots, if they are reached first; 64 MiB
+	TrailingEntries uint64 // Raft entries kept after a snapshot, for followers that are slightly behind; 16384
 	TrailingBytes   uint64 // limit of their size, rounded to a mebibyte; 256 MiB
 
 	SealInterval  time.Duration // between seals while the ledger grows; 1 s
@@ -114,7 +114,7 @@ func (c Config) raft(id raft.ServerID) *raft.Config {
 	r.HeartbeatTimeout, r.ElectionTimeout = c.HeartbeatTimeout, c.ElectionTimeout
 	r.LeaderLeaseTimeout, r.CommitTimeout = c.LeaseTimeout, c.CommitTimeout
 	r.MaxAppendEntries = maxAppendEntries
-	r.BatchApplyCh = true      // several log entries share a disk write
+	r.BatchApplyCh = true      // several Raft entries share a disk write
 	r.ShutdownOnRemove = false // a removed voter may continue as a member
 	r.TrailingLogs = 1         // logStore.cut decides how many entries to keep
 	// Region.maintain takes the snapshots. Raft only takes one if that fails for long.

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// A leader whose disk is nearly full accepts no more proofs, because pending log entries, seals, compaction and a
+// A leader whose disk is nearly full accepts no more proofs, because pending Raft entries, seals, compaction and a
 // snapshot need the rest of the space. It transfers leadership to a voter with enough space, if there is one. Followers
 // with a full disk continue as long as they can.
 const (
@@ -58,7 +58,7 @@ func (r *diskMonitor) resumeAt() Space {
 	return Space{l.Bytes + l.Bytes/diskResumeShare, l.Files + l.Files/diskResumeShare}
 }
 
-// spareBytes returns how many bytes of log entries may be kept for voters that are catching up.
+// spareBytes returns how many bytes of Raft entries may be kept for voters that are catching up.
 func (r *diskMonitor) spareBytes() uint64 {
 	free := r.free.Load()
 	if free == nil {

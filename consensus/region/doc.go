@@ -11,6 +11,8 @@
 // Package submit queues proofs and verifies their signatures. Package fsm decides what a proof does. Package link
 // decides when voters change.
 //
+// The files about the log, the transport and snapshots handle only Raft entries, and often call them just entries.
+//
 // A home has these parts: raft/ with the votes (bolt) and the log (a write-ahead log), state/ with the state
 // machine's store, snapshots/ with the snapshot pointer and snapshots that are being sent or received, and at most
 // one of the marker files founding and added (founding.go).

@@ -158,7 +158,7 @@ func (r *Region) seal() {
 		r.cfg.Logger.Warn("the ledger was not sealed", "error", err)
 	}
 	if err == nil && res.Seal != nil {
-		// Followers learn that the seal is committed with the next entry, or after CommitTimeout. Other regions wait
+		// Followers learn that the seal is committed with the next Raft entry, or after CommitTimeout. Other regions wait
 		// until the followers have applied it, so send an entry now.
 		if err := r.barrier(); err != nil {
 			r.cfg.Logger.Debug("the voters will learn of a seal later", "error", err)

@@ -19,7 +19,7 @@ var (
 	ErrOverloaded = errors.New("the region has too many unfinished proofs")
 	// ErrDiskLow is the cause of an OverloadedError if the leader's disk is nearly full; see Config.DiskFreeMin.
 	ErrDiskLow = errors.New("the leader's disk is nearly full")
-	// ErrClockOff is returned if the leader's clock is so wrong that it may not add times to log entries.
+	// ErrClockOff is returned if the leader's clock is so wrong that it may not add times to Raft entries.
 	ErrClockOff = errors.New("the leader's clock differs too much from its voters' clocks")
 	// ErrNotFounded is returned before the ledger's first entry is committed.
 	ErrNotFounded = errors.New("the region is not founded yet: not all of its founding voters have started")

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// logSizes knows the size of the newest log entries. The log is limited by its bytes as well as by its entries,
+// logSizes knows the size of the newest Raft entries. The log is limited by its bytes as well as by its entries,
 // because an entry may have one proof or half a megabyte of them. Entries from before the start of this node count as
 // 0 bytes.
 type logSizes struct {
@@ -17,10 +17,10 @@ type logSizes struct {
 	marks []sizeMark // oldest first
 }
 
-// sizeMark is the total after an entry was stored.
+// sizeMark is the total after a Raft entry was stored.
 type sizeMark struct{ index, total uint64 }
 
-// logBytes estimates the size of an entry on disk.
+// logBytes estimates the size of a Raft entry on disk.
 func logBytes(log *raft.Log) int { return len(log.Data) + len(log.Extensions) + logOverheadBytes }
 
 const logOverheadBytes = 128
@@ -32,7 +32,7 @@ func (w *logSizes) add(logs []*raft.Log) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, log := range logs {
-		for len(w.marks) > 0 && w.marks[len(w.marks)-1].index >= log.Index { // the entry is overwritten
+		for len(w.marks) > 0 && w.marks[len(w.marks)-1].index >= log.Index { // the Raft entry is overwritten
 			w.marks = w.marks[:len(w.marks)-1]
 		}
 		w.total += uint64(logBytes(log)) //nolint:gosec // never negative
@@ -42,7 +42,7 @@ func (w *logSizes) add(logs []*raft.Log) {
 	}
 }
 
-// forget drops the marks of removed entries, except the last one, because the next mark's bytes start there.
+// forget drops the marks of removed Raft entries, except the last one, because the next mark's bytes start there.
 func (w *logSizes) forget(last uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -59,7 +59,7 @@ func (w *logSizes) stored() uint64 {
 	return w.total
 }
 
-// firstWithin returns the index of the first of the newest entries that together have at most bytesMax bytes, rounded
+// firstWithin returns the index of the first of the newest Raft entries that together have at most bytesMax bytes, rounded
 // to marks. It returns 0 if all known entries fit.
 func (w *logSizes) firstWithin(bytesMax uint64) uint64 {
 	w.mu.Lock()

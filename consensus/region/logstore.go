@@ -13,8 +13,8 @@ import (
 
 const (
 	foundingScanMax    = 64 // a log with more entries has commands, whatever they are
-	bootstrapIndexTerm = 1  // index and term of the first log entry
-	logCacheEntries    = 64 // newest entries that stay in memory for followers and this node's state machine; few are longer than 512 KiB
+	bootstrapIndexTerm = 1  // index and term of the first Raft entry
+	logCacheEntries    = 64 // newest Raft entries that stay in memory for followers and this node's state machine; few are longer than 512 KiB
 )
 
 // watchedStore reports the first call of a log store that fails or takes too long. Without that, a leader whose disk
@@ -100,9 +100,9 @@ type logStore struct {
 	needed   func() uint64
 	spare    func() uint64
 	cutEarly func(needed uint64)
-	// limits of the entries that are kept after a snapshot
+	// limits of the Raft entries that are kept after a snapshot
 	trailing, trailingBytes uint64
-	// stored is called after entries were stored. commands reports whether one of them is a command.
+	// stored is called after Raft entries were stored. commands reports whether one of them is a command.
 	stored func(commands bool)
 
 	voteTerm uint64 // term of the vote that Raft is writing
@@ -115,7 +115,7 @@ type boundary struct{ index, term uint64 }
 
 func newLogStore(w *watchedStore, leading func() bool, stored func(commands bool)) *logStore {
 	o := &overlappedLog{watchedStore: w, allowed: func() bool { return false }}
-	cache, _ := raft.NewLogCache(logCacheEntries, o) // fails only without room for an entry
+	cache, _ := raft.NewLogCache(logCacheEntries, o) // fails only without room for a Raft entry
 	return &logStore{overlappedLog: o, cache: cache, leading: leading, stored: stored,
 		needed: func() uint64 { return 0 }, spare: func() uint64 { return 0 }, cutEarly: func(uint64) {}}
 }
@@ -138,7 +138,7 @@ func (l *logStore) GetLog(index uint64, log *raft.Log) error {
 	case !errors.Is(err, raft.ErrLogNotFound):
 		runtime.Goexit()
 	case l.leading():
-		// Without the entry, a leader sends a snapshot.
+		// Without the Raft entry, a leader sends a snapshot.
 	default:
 		if b := l.boundary.Load(); b != nil && b.index == index {
 			*log = raft.Log{Index: b.index, Term: b.term, Type: boundaryType}
@@ -188,7 +188,7 @@ func (l *logStore) cut(last, end uint64) uint64 {
 	if last >= first {
 		last = max(first, 1) - 1
 	}
-	// Without these entries, a voter that receives a snapshot would need another one (hashicorp/raft #617).
+	// Without these Raft entries, a voter that receives a snapshot would need another one (hashicorp/raft #617).
 	if needed := l.needed(); needed > 0 && needed <= last {
 		if needed < l.sizes.firstWithin(l.spare()) {
 			l.cutEarly(needed)
@@ -199,7 +199,7 @@ func (l *logStore) cut(last, end uint64) uint64 {
 	return last
 }
 
-// cutEntries is the number of entries removed in one step. Nothing can be appended during a step, and there may be
+// cutEntries is the number of Raft entries removed in one step. Nothing can be appended during a step, and there may be
 // millions of entries after a voter has caught up.
 const cutEntries = 8192
 
@@ -279,7 +279,7 @@ func (l *logStore) align(p *pointer) error {
 		return err
 	}
 	if err := l.cache.DeleteRange(first, p.Index); err != nil {
-		return fmt.Errorf("remove entries %d to %d, which differ from the snapshot: %w", first, p.Index, err)
+		return fmt.Errorf("remove Raft entries %d to %d, which differ from the snapshot: %w", first, p.Index, err)
 	}
 	return nil
 }

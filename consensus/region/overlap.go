@@ -21,7 +21,7 @@ type overlappedLog struct {
 	pending atomic.Pointer[write]
 }
 
-// writesFirst is implemented by a [LogBacking] that may require entries to be written before they are sent.
+// writesFirst is implemented by a [LogBacking] that may require Raft entries to be written before they are sent.
 type writesFirst interface{ WritesFirst() bool }
 
 // write is a log write in the background. A failed one stays pending, so that nothing is written after it.
@@ -31,7 +31,7 @@ type write struct {
 	err  error         // valid when done is closed
 }
 
-// await waits until all entries up to index are on the disk. It returns an error if they never will be.
+// await waits until all Raft entries up to index are on the disk. It returns an error if they never will be.
 func (o *overlappedLog) await(index uint64, stop <-chan struct{}) error {
 	w := o.pending.Load()
 	if w == nil || index < w.from {

@@ -13,11 +13,11 @@ import (
 type voterProgress struct {
 	mu         sync.Mutex
 	catchingUp map[raft.ServerID]catchUp // voters that have received a snapshot
-	committed  map[raft.ServerID]uint64  // last committed entry that each voter acknowledged
+	committed  map[raft.ServerID]uint64  // last committed Raft entry that each voter acknowledged
 }
 
 type catchUp struct {
-	index   uint64 // last entry that the voter has
+	index   uint64 // last Raft entry that the voter has
 	updated time.Time
 }
 
@@ -41,7 +41,7 @@ func (r *voterProgress) acknowledged(id raft.ServerID, request *raft.AppendEntri
 			delete(r.catchingUp, id) // the voter has caught up
 		}
 	}
-	// Another leader may have removed entries that are not committed.
+	// Another leader may have removed Raft entries that are not committed.
 	if known := min(last, request.LeaderCommitIndex); known > r.committed[id] {
 		if r.committed == nil {
 			r.committed = make(map[raft.ServerID]uint64)
@@ -50,7 +50,7 @@ func (r *voterProgress) acknowledged(id raft.ServerID, request *raft.AppendEntri
 	}
 }
 
-// needed returns the first entry that a voter needs to catch up, or 0.
+// needed returns the first Raft entry that a voter needs to catch up, or 0.
 func (r *voterProgress) needed() (first uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,7 +66,7 @@ func (r *voterProgress) needed() (first uint64) {
 	return first
 }
 
-// needed returns the first log entry that must be kept for a voter that is receiving a snapshot or catching up after
+// needed returns the first Raft entry that must be kept for a voter that is receiving a snapshot or catching up after
 // one, or 0.
 func (r *Region) needed() uint64 {
 	first := r.snapshots.needed()
@@ -77,11 +77,11 @@ func (r *Region) needed() uint64 {
 }
 
 func (r *Region) logCutEarly(needed uint64) {
-	r.cfg.Logger.Warn("a voter that is catching up needs another snapshot, because this disk has no space for the log entries after the last one: delete files or enlarge the disk",
+	r.cfg.Logger.Warn("a voter that is catching up needs another snapshot, because this disk has no space for the Raft entries after the last one: delete files or enlarge the disk",
 		"log_from", needed, "free", r.diskSpace.free.Load())
 }
 
-// Acknowledged returns the last committed entry that another voter acknowledged since this node started.
+// Acknowledged returns the last committed Raft entry that another voter acknowledged since this node started.
 func (r *Region) Acknowledged(id raft.ServerID) uint64 {
 	r.progress.mu.Lock()
 	defer r.progress.mu.Unlock()

@@ -200,7 +200,7 @@ func (g *gate) set(err error, held chan struct{}) {
 	g.err, g.held = err, held
 }
 
-// RaiseVersion commits the entry that activates the next state version. Voters whose program does not know it then
+// RaiseVersion commits the command that activates the next state version. Voters whose program does not know it then
 // stop, so the caller must ask them first. program is this node's release.
 func (r *Region) RaiseVersion(version int64, program string) error {
 	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeRaise(stamp, version, program) })

@@ -106,7 +106,7 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 	}
 	if !made {
 		if term > 0 {
-			return nil, fmt.Errorf("%w: its votes are there and its entries, in %s, are not: replace this voter with `bizra voter replace`", errNoStore, path)
+			return nil, fmt.Errorf("%w: its votes are there and its Raft entries, in %s, are not: replace this voter with `bizra voter replace`", errNoStore, path)
 		}
 		if err := makeWAL(d, dir, logger); err != nil {
 			return nil, err
@@ -118,7 +118,7 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 	}
 	last, err := log.LastIndex()
 	if err == nil && last > 0 {
-		err = fmt.Errorf("%w: its entries are there and its votes, in %s, are not: replace this voter with `bizra voter replace`",
+		err = fmt.Errorf("%w: its Raft entries are there and its votes, in %s, are not: replace this voter with `bizra voter replace`",
 			errNoStore, filepath.Join(dir, votesName))
 	}
 	if err != nil {
@@ -147,7 +147,7 @@ func makeWAL(d *disk, dir string, logger *slog.Logger) error {
 }
 
 // walLog is a log in raft-wal with its metadata store. raft-wal v0.4.0 opens that store but never closes it, and its
-// lock would prevent the log from being opened again.
+// file lock would prevent the log from being opened again.
 type walLog struct {
 	*wal.WAL
 	meta *metadb.BoltMetaDB

@@ -65,7 +65,7 @@ func (r *Region) barrier() error {
 // began, because another leader may have acknowledged proofs in between.
 type sharedBarrier struct {
 	barrier func() error
-	busy    chan struct{} // a lock: one barrier at a time
+	busy    chan struct{} // a mutex: one barrier at a time
 
 	mu   sync.Mutex
 	next *pendingBarrier // nil if no read waits for one

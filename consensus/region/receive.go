@@ -28,7 +28,7 @@ type snapshotReceiver struct {
 
 	cancel context.CancelFunc
 	ended  chan struct{}
-	taken  bool // Raft has taken the snapshot; under the store's lock
+	taken  bool // Raft has taken the snapshot; under the store's mutex
 
 	received atomic.Int64           // bytes
 	checking atomic.Pointer[string] // progress of the verification; nil before it starts

@@ -144,7 +144,7 @@ func (r *Recovery) entries(from uint64, fn func(*raft.Log) error) error {
 	return nil
 }
 
-// Replay applies the log's entries that the new state does not have. They include everything that was acknowledged,
+// Replay applies the Raft entries that the new state does not have. They include everything that was acknowledged,
 // and perhaps entries that were never committed.
 func (r *Recovery) Replay(state StateMachine) error {
 	applied, _ := state.AppliedIndex()

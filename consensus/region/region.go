@@ -26,7 +26,7 @@ type Region struct {
 	logs      *logStore
 	replica   *replica
 	texts     *textstore.Store // opened by Start
-	erasing   atomic.Int64     // texts erased by this entry and later ones may still be on the disk; 0: none
+	erasing   atomic.Int64     // texts erased by this ledger entry and later ones may still be on the disk; 0: none
 	gate      gate
 	diskSpace *diskMonitor
 	progress  voterProgress
@@ -58,7 +58,7 @@ type Region struct {
 	mu        sync.Mutex // guards what follows
 	transport *transport // nil before Raft runs
 	phase     Phase
-	senders   []raft.ServerID    // voters that may send entries to this added node, until a configuration lists it
+	senders   []raft.ServerID    // voters that may send Raft entries to this added node, until a configuration lists it
 	committed raft.Configuration // last applied configuration
 	failure   error
 	closed    bool
@@ -226,7 +226,7 @@ func (r *Region) endEarlyCandidacy() {
 	}
 }
 
-// overlapAllowed reports whether this node may send entries before it has written them; see [overlappedLog].
+// overlapAllowed reports whether this node may send Raft entries before it has written them; see [overlappedLog].
 func (r *Region) overlapAllowed() bool {
 	s, ok := r.logs.watchedStore.backing.(writesFirst)
 	return r.IsLeader() && !(ok && s.WritesFirst()) && len(r.otherVoters()) > 0
@@ -338,7 +338,7 @@ func (r *Region) maintain() {
 				r.snapshotAt.Store(stored)
 			}
 			if err != nil && !errors.Is(err, raft.ErrNothingNewToSnapshot) {
-				r.cfg.Logger.Warn("no snapshot was taken; the next entry tries again", "error", err)
+				r.cfg.Logger.Warn("no snapshot was taken; the next Raft entry tries again", "error", err)
 			}
 		}
 	}

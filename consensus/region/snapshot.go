@@ -31,7 +31,7 @@ const (
 // snapshots is a raft.SnapshotStore whose snapshots are pointers to the state store on disk. Only a snapshot that is
 // being sent or received is a copy.
 //
-// The state may be newer than the pointer. The state machine skips entries that it has already applied.
+// The state may be newer than the pointer. The state machine skips Raft entries that it has already applied.
 type snapshots struct {
 	dir, stateDir string
 	disk          *disk
@@ -156,7 +156,7 @@ type incomingSnapshot struct{ id string }
 func (*incomingSnapshot) Read([]byte) (int, error) { return 0, io.EOF }
 func (*incomingSnapshot) Close() error             { return nil }
 
-// needed returns the first log entry that the receivers of outgoing snapshots will need, or 0.
+// needed returns the first Raft entry that the receivers of outgoing snapshots will need, or 0.
 func (s *snapshots) needed() (first uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

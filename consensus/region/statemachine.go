@@ -28,14 +28,14 @@ type StateMachine interface {
 	Sync() error
 	// Checkpoint writes a durable copy of the state into a new directory, without subdirectories.
 	Checkpoint(dir string) error
-	// Erasures lists what operators erased with the entries from an index on.
+	// Erasures lists what operators erased with the ledger entries from an index on.
 	Erasures(from int64) ([]fsm.Erasure, error)
 	// View opens a consistent view of the state.
 	View() (*fsm.View, error)
 	Close() error
 }
 
-// errStopped is Raft's result for entries that this stopped replica did not apply.
+// errStopped is the result for Raft entries that this stopped replica did not apply.
 var errStopped = fmt.Errorf("not applied: %w", ErrFailed)
 
 // replica connects Raft to the state machine.
@@ -163,7 +163,7 @@ func (r *replica) apply(commands []fsm.Command) ([]fsm.Result, error) {
 		}
 		if err != nil {
 			// Stop acknowledging, because the store no longer matches the log.
-			r.fail(fmt.Errorf("apply entries %d to %d: %w", part[0].Index, part[len(part)-1].Index, err))
+			r.fail(fmt.Errorf("apply Raft entries %d to %d: %w", part[0].Index, part[len(part)-1].Index, err))
 			return nil, errStopped
 		}
 		results = append(results, done...)

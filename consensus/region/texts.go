@@ -37,7 +37,7 @@ func (l *textLog) WritesFirst() bool {
 func (l *textLog) Close() error { return errors.Join(l.backing.Close(), l.Texts.Close()) }
 
 // KeepTexts stores the texts of committed proofs on the disks of a majority. receipts has the receipts of the proofs.
-// Texts of proofs without an entry are left out. It only works on the leader, and returns the same errors as Propose.
+// Texts of proofs without a ledger entry are left out. It only works on the leader, and returns the same errors as Propose.
 func (r *Region) KeepTexts(ctx context.Context, receipts []fsm.Receipt, texts [][]detached.Text) error {
 	var block []byte
 	for i := range receipts {
@@ -75,7 +75,7 @@ func (r *Region) commitTexts(ctx context.Context, block []byte) error {
 	return err
 }
 
-// Texts returns the texts that this voter has for an entry, without erased ones. It returns ErrClosed before Raft
+// Texts returns the texts that this voter has for a ledger entry, without erased ones. It returns ErrClosed before Raft
 // runs.
 func (r *Region) Texts(entry int64) ([]detached.Text, error) {
 	select {
@@ -86,7 +86,7 @@ func (r *Region) Texts(entry int64) ([]detached.Text, error) {
 	}
 }
 
-// TextsFrom returns texts beside many entries, as [textstore.Store.From] does.
+// TextsFrom returns texts beside many ledger entries, as [textstore.Store.From] does.
 func (r *Region) TextsFrom(first, last, bytesMax int64) ([]textstore.Record, int64, error) {
 	select {
 	case <-r.running:

@@ -225,13 +225,13 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	return awaitOwn(t.cfg.Stored, args, t.ctx.Done())
 }
 
-// awaitOwn waits until this node's own disk has the entries of a request.
+// awaitOwn waits until this node's own disk has the Raft entries of a request.
 func awaitOwn(stored func(uint64, <-chan struct{}) error, args *raft.AppendEntriesRequest, stop <-chan struct{}) error {
 	if len(args.Entries) == 0 {
 		return nil
 	}
 	if err := stored(args.Entries[len(args.Entries)-1].Index, stop); err != nil {
-		return fmt.Errorf("wait until this disk has the acknowledged entries: %w", err)
+		return fmt.Errorf("wait until this disk has the acknowledged Raft entries: %w", err)
 	}
 	return nil
 }

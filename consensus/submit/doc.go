@@ -5,7 +5,7 @@
 //  1. Admission: the node has room, and the sender has not sent too many bad signatures (source.go).
 //  2. Decoding and verification, in batches. Senders take turns (verify.go).
 //  3. Throttling of agents that the region limits (throttle.go).
-//  4. A log entry, together with other proofs that are ready (entry.go).
+//  4. A Raft entry, together with other proofs that are ready (entry.go).
 //  5. After the commit, storage of the detached texts that came with the proof (texts.go).
 //
 // Other nodes admit a proof too, and forward it unchanged to the leader (route.go, forward.go, wire.go).

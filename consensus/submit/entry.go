@@ -9,13 +9,13 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// entriesMax is the most log entries that are being committed at the same time. A limit of 2 gave larger entries, which cost less on a
+// entriesMax is the most Raft entries that are being committed at the same time. A limit of 2 gave larger entries, which cost less on a
 // busy machine. But with distant voters or large proofs, more entries are needed to use the network fully.
 const entriesMax = 8
 
-const entryProofsEnough = 128 // waiting proofs that always justify another log entry
+const entryProofsEnough = 128 // waiting proofs that always justify another Raft entry
 
-// queueForEntry queues a verified submission for a log entry, or ends it if none of its proofs may be proposed. The caller must hold mu.
+// queueForEntry queues a verified submission for a Raft entry, or ends it if none of its proofs may be proposed. The caller must hold mu.
 func (q *Queue) queueForEntry(s *submission) {
 	if s.traced != nil {
 		s.traced.wasVerified = time.Now()
@@ -35,7 +35,7 @@ func (q *Queue) queueForEntry(s *submission) {
 	q.propose()
 }
 
-// propose starts proposeEntries if a log entry is due and it is not running yet. The caller must hold mu.
+// propose starts proposeEntries if a Raft entry is due and it is not running yet. The caller must hold mu.
 func (q *Queue) propose() {
 	if !q.proposing && q.mayPropose() {
 		q.proposing = true
@@ -43,12 +43,12 @@ func (q *Queue) propose() {
 	}
 }
 
-// mayPropose reports whether the verified proofs should go into a log entry now. The caller must hold mu.
+// mayPropose reports whether the verified proofs should go into a Raft entry now. The caller must hold mu.
 func (q *Queue) mayPropose() bool {
 	return len(q.verified) > 0 && q.entries < entriesMax && q.entryDue(0)
 }
 
-// entryDue reports whether enough proofs are ready for a log entry. It counts the verified proofs, and as many more as the parameter
+// entryDue reports whether enough proofs are ready for a Raft entry. It counts the verified proofs, and as many more as the parameter
 // unverified says. The caller must hold mu.
 //
 // If no entry is being committed, the next one is always due. Otherwise it needs half of the proofs that this node has admitted, or
@@ -61,7 +61,7 @@ func (q *Queue) entryDue(unverified int) bool {
 	return q.entries == 0 || missing <= 0
 }
 
-// proposeEntries proposes log entries until too few proofs wait. Only one goroutine runs it, so proofs keep their order.
+// proposeEntries proposes Raft entries until too few proofs wait. Only one goroutine runs it, so proofs keep their order.
 func (q *Queue) proposeEntries() {
 	region := q.cfg.Region()
 	for {
@@ -103,7 +103,7 @@ func encode(stampMillis int64, batch []proof) (command []byte, decoded []*pci.En
 	return fsm.EncodeProofs(stampMillis, canonical), decoded
 }
 
-// refuse fails all submissions that wait for a log entry. The caller must hold mu.
+// refuse fails all submissions that wait for a Raft entry. The caller must hold mu.
 func (q *Queue) refuse(err error) {
 	for _, s := range q.verified {
 		unsent := 0
@@ -117,7 +117,7 @@ func (q *Queue) refuse(err error) {
 	q.verified = nil
 }
 
-// nextEntry removes the proofs of the next log entry from the queue: as many as fit, in order. A proof that adopts a document gets an entry of
+// nextEntry removes the proofs of the next Raft entry from the queue: as many as fit, in order. A proof that adopts a document gets an entry of
 // its own. The caller must hold mu.
 func (q *Queue) nextEntry() (batch []proof) {
 	if !q.mayPropose() {
@@ -147,7 +147,7 @@ func (q *Queue) nextEntry() (batch []proof) {
 	return batch
 }
 
-// decided passes the result of a log entry to the submissions of its proofs.
+// decided passes the result of a Raft entry to the submissions of its proofs.
 func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.Duration) {
 	if err == nil && len(result.Receipts) != len(batch) {
 		err = region.UnknownOutcome(fmt.Errorf("%d receipts for %d proofs", len(result.Receipts), len(batch)))

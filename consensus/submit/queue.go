@@ -61,7 +61,7 @@ type Config struct {
 	Recorded func(digest [32]byte) (fsm.Receipt, error)
 
 	// The next two are for metrics.
-	Committed  func(proofs int, took time.Duration) // one log entry, from the proposal to its result
+	Committed  func(proofs int, took time.Duration) // one Raft entry, from the proposal to its result
 	Overloaded func(proofs int)                     // refused because of overload
 
 	// Traces records the steps of traced proofs. If it is nil, no proof is traced.
@@ -116,7 +116,7 @@ type Queue struct {
 	busy        int       // workers, and callers that verify their own proofs
 	servedFloor float64   // where source.served starts for a source that was idle: the value of the source that was served last
 
-	// Submissions that wait for a log entry.
+	// Submissions that wait for a Raft entry.
 	verified  []*submission
 	entries   int  // being committed
 	proposing bool // proposeEntries is running
@@ -196,7 +196,7 @@ type submission struct {
 	outcomes  []Decided
 	checked   bool           // all proofs are verified
 	left      int            // proofs to be verified, then proofs without a result
-	next      int            // first proof without a log entry
+	next      int            // first proof without a Raft entry
 	queued    *[]*submission // the queue that it waits in
 	sent      bool           // a part was proposed or sent to another node
 	gone      bool           // the caller no longer waits

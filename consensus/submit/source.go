@@ -48,7 +48,7 @@ type source struct {
 	name    sourceName
 	proofs  int     // on their way through this node
 	bytes   int     // of these proofs
-	debt    float64 // bad signatures and other proofs without an entry; it falls by badSignaturesPerSec
+	debt    float64 // bad signatures and other proofs without a ledger entry; it falls by badSignaturesPerSec
 	debtAt  time.Time
 	waiting []proof // to be verified, oldest first
 	served  float64 // cost of the verified proofs; the source with the lowest one is served next

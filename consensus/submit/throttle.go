@@ -15,7 +15,7 @@ import (
 )
 
 // Limits for proofs of agents whose breaker is not clear or whose quota is exhausted. The state machine would refuse them too, but only after they
-// have taken room in a log entry.
+// have taken room in a Raft entry.
 const (
 	throttledPerSecond = 1
 	throttledBurst     = 10

@@ -23,7 +23,7 @@ const (
 // cost estimates the work to verify a proof: 1 for the signature, and 1 for each costBytes. It is added to source.served.
 func cost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
 
-// verify decodes and verifies the proofs of a submission, and then queues it for a log entry. On an idle node, the caller verifies a few proofs
+// verify decodes and verifies the proofs of a submission, and then queues it for a Raft entry. On an idle node, the caller verifies a few proofs
 // itself. Otherwise they wait for a worker, which verifies proofs of several submissions together. The source with the lowest cost is served first, so
 // that no source can starve another.
 func (q *Queue) verify(s *submission) {
@@ -55,7 +55,7 @@ func (q *Queue) verify(s *submission) {
 	q.startWorkers()
 }
 
-// batchDue reports whether the waiting proofs should be verified now. While no log entry is due, verifying them early gains nothing,
+// batchDue reports whether the waiting proofs should be verified now. While no Raft entry is due, verifying them early gains nothing,
 // and waiting makes the batch larger. The caller must hold mu.
 func (q *Queue) batchDue() bool {
 	if q.closed || q.waiting >= batchProofsMax {
@@ -196,7 +196,7 @@ func rejectOf(err error) *pci.Reject {
 	return &pci.Reject{Code: pci.RejectInternalError, Detail: "the proof could not be checked; send it again"}
 }
 
-// finishVerifying charges the sources of a verified batch for bad signatures. It queues a submission for a log entry once all its proofs
+// finishVerifying charges the sources of a verified batch for bad signatures. It queues a submission for a Raft entry once all its proofs
 // are verified.
 func (q *Queue) finishVerifying(batch []proof) {
 	now := time.Now()

@@ -26,7 +26,7 @@ var ErrBody = errors.New("malformed checkpoint")
 
 // Checkpoint is a region's statement about its ledger at one size.
 type Checkpoint struct {
-	Origin         string   // <federation>/<region>
+	Origin         string   // the origin line: <federation>/<region>
 	Size           int64    // entries, from 1 to ledger.SizeMax
 	Root           [32]byte // RFC 6962 root over them
 	State          [32]byte // state commitment after the last entry
@@ -35,12 +35,12 @@ type Checkpoint struct {
 	DocumentDigest [32]byte
 }
 
-// Origin returns the name of a region's ledger, <federation>/<region>. The key that signs the ledger has the same name.
+// Origin returns the origin line of a region's ledger, <federation>/<region>. The key that signs the ledger has the same name.
 //
-// From the region's second generation on, the origin has a third part: see [federation.Document.Origin].
+// From the region's second generation on, the origin line has a third part: see [federation.Document.Origin].
 func Origin(federation, region string) string { return federation + "/" + region }
 
-// RegionOf returns the region in an origin of any generation.
+// RegionOf returns the region in an origin line of any generation.
 func RegionOf(origin string) string {
 	_, region, _ := strings.Cut(origin, "/")
 	region, _, _ = strings.Cut(region, "/")

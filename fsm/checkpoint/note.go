@@ -16,7 +16,7 @@ const NoteBytesMax = BodyBytesMax + 512
 // ErrNote is wrapped by errors about a note that is not a valid checkpoint of the expected origin.
 var ErrNote = errors.New("not a checkpoint note of the origin")
 
-// Verifier returns a verifier for signatures of an origin's log key (signature type 0x01). The key's name is the origin.
+// Verifier returns a verifier for signatures of an origin's log key (signature type 0x01). The key's name is the origin line.
 func Verifier(origin string, logKey [32]byte) (note.Verifier, error) {
 	vkey, err := note.NewEd25519VerifierKey(origin, logKey[:])
 	if err != nil {
@@ -75,7 +75,7 @@ func CheckForm(signed []byte, n *note.Note) error {
 	return nil
 }
 
-// Open parses a checkpoint note of an origin and verifies its signature. An error wraps [ErrNote] or [ErrBody].
+// Open parses a checkpoint note with this origin line and verifies its signature. An error wraps [ErrNote] or [ErrBody].
 func Open(signed []byte, origin string, logKey [32]byte) (*Checkpoint, error) {
 	if len(signed) > NoteBytesMax {
 		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrNote, len(signed), NoteBytesMax)

@@ -73,7 +73,7 @@ type Region struct {
 	Name string
 	// Generation is 0 for a region of the federation's first version. It is the version of the document with which the
 	// region joined later, was replaced, or got new keys after it lost its disks. Each generation has its own keys and its
-	// own origin.
+	// own origin line.
 	Generation int64
 	// Keeps is the part of its former ledger with which the region began this generation; zero if it began a new ledger.
 	Keeps     Kept
@@ -156,7 +156,7 @@ func (d *Document) RegionNames() (names []string) {
 	return names
 }
 
-// Origin returns the name of a region's ledger in signed texts: <federation>/<region>, or
+// Origin returns the origin line, which names a region's ledger in signed texts: <federation>/<region>, or
 // <federation>/<region>/<generation> if the generation is not 0.
 func (d *Document) Origin(region string) string {
 	origin := d.Name + "/" + region

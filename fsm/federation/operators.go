@@ -40,7 +40,7 @@ func (c *Cosigners) Expired(millis int64) bool {
 // clockSkewMillis is how far an operator's clock may be ahead.
 const clockSkewMillis = 5 * 60_000
 
-// CosignText returns the text that cosigners sign: the region's origin, the time, the action, and the digest of the
+// CosignText returns the text that cosigners sign: the region's origin line, the time, the action, and the digest of the
 // proof's data without the member cosigners.
 func (d *Document) CosignText(region, action string, data pci.Value, atMillis int64) []byte {
 	plain := []byte("{")

@@ -5,7 +5,7 @@
 // Log again. Any RFC 6962 verifier can check the proofs.
 //
 // The package does not interpret entries and does not decide which ones may be appended. A [Log] has one writer and no
-// lock. A [View] has no state, so it is as safe for concurrent use as its reader.
+// mutex. A [View] has no state, so it is as safe for concurrent use as its reader.
 package ledger
 
 import (

@@ -124,7 +124,7 @@ func (i Issue) apply(s *step, by Actor) error {
 	if err != nil {
 		return err
 	}
-	before, err := s.origin(a)
+	before, err := s.baseline(a)
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (r Reassess) apply(s *step, by Actor) error {
 	if err != nil {
 		return err
 	}
-	before, err := s.origin(a)
+	before, err := s.baseline(a)
 	if err != nil {
 		return err
 	}
@@ -208,7 +208,7 @@ func (b Buy) apply(s *step, by Actor) error {
 	if err != nil {
 		return err
 	}
-	before, err := s.origin(buyer)
+	before, err := s.baseline(buyer)
 	if err != nil {
 		return err
 	}

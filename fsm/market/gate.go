@@ -8,22 +8,22 @@ func (s *step) gini() (Gini, error) {
 	return s.m.values.gini, nil
 }
 
-// origin is the situation before a step, after its accounts were settled.
-type origin struct {
+// baseline is the situation before a step, after its accounts were settled.
+type baseline struct {
 	gini     Gini
 	newcomer bool // the gainer held no licence
 }
 
-func (s *step) origin(gainer *account) (origin, error) {
+func (s *step) baseline(gainer *account) (baseline, error) {
 	g, err := s.gini()
-	return origin{gini: g, newcomer: len(gainer.licences) == 0}, err
+	return baseline{gini: g, newcomer: len(gainer.licences) == 0}, err
 }
 
 // admit is the gate. It checks what the gainer of a step has declared. emptied reports whether the seller has no licence left.
 //
 // Such a seller still counts as a holder with value 0; otherwise buying others out would look like more equality. The exception is the
 // mean for newcomers: a newcomer takes the seller's place, and could otherwise never enter a market with one holder.
-func (s *step) admit(gainer *account, before origin, emptied bool) error {
+func (s *step) admit(gainer *account, before baseline, emptied bool) error {
 	value := gainer.holder.Value
 	switch {
 	case value > ValueMax:

@@ -29,5 +29,5 @@
 //
 // Every record that is read is decoded strictly and checked against the hash in its parent. A record that does not match
 // gives an error that wraps [ErrCorrupt], never a panic or a wrong root. If [Update] fails, the caller must discard what it
-// wrote, for example by dropping the transaction. The package has no locks, clock, goroutines or state.
+// wrote, for example by dropping the transaction. The package has no mutexes, clock, goroutines or state.
 package prefixtree

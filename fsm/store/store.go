@@ -10,7 +10,7 @@
 // keep them in files.
 //
 // A Commit may not be durable when it returns. After a crash, the node replays Raft's log from the applied index, which
-// each Commit contains. Writers that need an order among themselves must use their own locks.
+// each Commit contains. Writers that need an order among themselves must use their own mutexes.
 package store
 
 import (

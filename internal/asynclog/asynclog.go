@@ -1,7 +1,7 @@
 // Package asynclog writes log lines without blocking the program.
 //
-// Standard error is often a pipe. If its reader hangs, a write blocks. A goroutine that logs while it holds a lock then
-// blocks everything that needs the lock, including Raft. A [Writer] puts lines into a bounded queue, and one goroutine
+// Standard error is often a pipe. If its reader hangs, a write blocks. A goroutine that logs while it holds a mutex then
+// blocks everything that needs the mutex, including Raft. A [Writer] puts lines into a bounded queue, and one goroutine
 // writes them. If the queue is full, it drops lines and counts them. The next line that it writes says how many were
 // dropped.
 //

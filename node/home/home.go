@@ -108,12 +108,12 @@ func InUse(dir string) (bool, error) {
 		return false, fmt.Errorf("open home: %w", err)
 	}
 	if err != nil {
-		return true, nil //nolint:nilerr // another process holds the lock
+		return true, nil //nolint:nilerr // another process holds the file lock
 	}
 	return false, lock.Close()
 }
 
-// Unlock releases the lock of [Lock].
+// Unlock releases the file lock of [Lock].
 func (h *Home) Unlock() error {
 	if h.lock == nil {
 		return nil

@@ -42,9 +42,9 @@ func NewMetrics(registry prometheus.Registerer) *Metrics {
 		Help: "What one proof cost in a layer of the state machine, on every voter.", Buckets: buckets(0.0000002, 4, 11)}, []string{"layer"}))
 	m := &Metrics{
 		decided:    s.Counters("fsm_proofs_total", "Proofs applied by the state machine, by the name of their code.", "code"),
-		commit:     s.Histogram("raft_commit_seconds", "Time from the proposal of a log entry to its result, on the leader.", buckets(0.0005, 2, 14)),
+		commit:     s.Histogram("raft_commit_seconds", "Time from the proposal of a Raft entry to its result, on the leader.", buckets(0.0005, 2, 14)),
 		Apply:      s.Histogram("fsm_apply_seconds", "One call of the state machine, on every voter: some Raft entries, decided and written.", buckets(0.0001, 2, 15)),
-		batch:      s.Histogram("raft_batch_proofs", "Proofs in one Raft log entry.", buckets(1, 2, 10)),
+		batch:      s.Histogram("raft_batch_proofs", "Proofs in one Raft entry.", buckets(1, 2, 10)),
 		RefusedRPC: s.Counter("raft_rpcs_refused_total", "Raft RPCs refused because of who sent them."),
 		overloaded: s.Counter("raft_proofs_overloaded_total", "Proofs refused because the queue was full."),
 		ClockOff:   s.Gauge("raft_clock_offset_seconds", "Difference between this leader's clock and the median of its voters' clocks, when it was last too large."),

@@ -80,7 +80,7 @@ type Driver struct {
 	calls   sync.WaitGroup // proposals, exchanges and slow signatures
 	signed  chan struct{}  // receives when a slow signature is there
 
-	inUse   chan struct{} // a lock with timeout for machine, which only run changes
+	inUse   chan struct{} // a mutex with timeout for machine, which only run changes
 	machine *attest.Machine
 	status  atomic.Pointer[attest.MachineStatus] // last result of Status
 

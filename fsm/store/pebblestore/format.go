@@ -33,7 +33,7 @@ func formatText(series []store.Series) string {
 }
 
 // checkFormat refuses a directory with another format, and writes the format file into an empty one. The caller holds
-// the lock.
+// the file lock.
 func checkFormat(fs vfs.FS, dir string, series []store.Series) error {
 	names, err := fs.List(dir)
 	if err != nil {

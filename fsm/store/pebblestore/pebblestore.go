@@ -93,7 +93,7 @@ type Options struct {
 	FS vfs.FS
 	// Logger gets Pebble's messages; nil means slog.Default().
 	Logger *slog.Logger
-	// OnFatal may be nil. It is called once when the store fails. Pebble may hold locks during the call, so it must return
+	// OnFatal may be nil. It is called once when the store fails. Pebble may hold mutexes during the call, so it must return
 	// soon and must not call the store.
 	OnFatal func(error)
 

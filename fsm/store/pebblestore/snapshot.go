@@ -57,7 +57,7 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 		return err
 	}
 	it, err := s.snap.NewIter(&pebble.IterOptions{LowerBound: append([]byte(nil), lower...), UpperBound: upper}) // an empty bound must be nil
-	s.store.open.Add(1)                                                                                          // instead of the lock, which visit may need
+	s.store.open.Add(1)                                                                                          // instead of the mutex, which visit may need
 	defer s.store.open.Add(-1)
 	s.mu.RUnlock()
 	if err != nil {
