@@ -139,7 +139,7 @@ func (m *Member) Run(ctx context.Context) error {
 		r := m.current.Load()
 		cause := r.follow()
 		if ctx.Err() != nil {
-			break
+			return nil //nolint:nilerr // this node is stopping
 		}
 		if !errors.Is(cause, follow.ErrForked) {
 			return cause
