@@ -189,6 +189,9 @@ func (m *Machine) applyAction(j *judgement) error {
 	case ActionPatternElevate:
 		return nil // it changes no state
 	default: // session.open and the steps of a session
+		if act.step.Session == "" {
+			return fmt.Errorf("%w: action %s is read, but applyAction has no case for it", ErrStop, act.name)
+		}
 		act.step.TimeMillis = j.at.log
 		act.step.Data = session.Hash(pci.DigestOf(j.env.Payload.Data))
 		return m.applySession(j)
