@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	formVersion  = 5                // version of the tables; an index with another one is rebuilt
+	formVersion  = 6                // version of the tables; an index with another one is rebuilt
 	readersMax   = 2                // concurrent searches; few, so that a voter has time for its work
 	busyTimeout  = 10 * time.Second // wait for the file lock of another process
 	searchWithin = 5 * time.Second
@@ -46,7 +46,7 @@ CREATE TABLE calls (
 );
 CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;
 CREATE INDEX calls_record ON calls (record) WHERE record IS NOT NULL;
-CREATE INDEX calls_line ON calls (line) WHERE line IS NOT NULL;
+CREATE INDEX calls_line ON calls (line, agent, entry IS NULL) WHERE line IS NOT NULL;
 CREATE INDEX calls_head ON calls (head) WHERE head IS NOT NULL;
 CREATE INDEX calls_awaits ON calls (awaits) WHERE awaits IS NOT NULL;
 CREATE VIRTUAL TABLE words USING fts5 (facets, text, content='', contentless_delete=1, prefix='1 2');

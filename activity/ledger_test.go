@@ -190,6 +190,25 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 	expect(t, c, []string{"stopped home-or-system", "stopped of-another-agent", "stopped proof-first", "stopped line-first"})
 }
 
+// TestRefusedProofDoesNotStopACallThatRan: the region records a proof as refused, because the constitution has changed. The hook signs it again.
+func TestRefusedProofDoesNotStopACallThatRan(t *testing.T) {
+	x := open(t, filepath.Join(t.TempDir(), "index"))
+	line := activity.LineKey("noon", "id")
+	proof := func(entry int64, decision string) *activity.Row {
+		return &activity.Row{Line: line, Call: client.Call{Entry: &entry, Digest: digest(int(entry)), AgentID: "ada.codex", Decision: decision}}
+	}
+	if err := x.Write(t.Context(), func(w *activity.Writer) error {
+		ran := &activity.Row{Record: "id", Line: line, Call: client.Call{AgentID: "ada.codex", Decision: client.CallAllowed}}
+		return errors.Join(w.Add(noon, ran), w.Add(noon, proof(1, client.CallStopped)), w.JoinProof("id"),
+			w.Add(noon, proof(2, client.CallAllowed)), w.Join(w.FindRecord("id"), 2, digest(2), ""))
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if call, err := x.Get(t.Context(), "id"); err != nil || call.Decision != client.CallAllowed {
+		t.Errorf("the call that ran is %+v (%v), want that it was allowed", call, err)
+	}
+}
+
 func startNode(t *testing.T) (*testnode.Node, *client.Client) {
 	t.Helper()
 	n, err := testnode.Start(t.Context())

@@ -159,12 +159,22 @@ func (w *Writer) FindProof(entry int64, digest string) *Row {
 
 // otherHalf returns the row with the proof of a log line, or the row with the log line of a proof. It returns nil if there is none.
 // The agent must match too, because another agent could name the same line in its proof.
+//
+// Both must agree on whether the call was stopped. The hook signs a proof again that was refused for an old constitution or session head,
+// and such a refusal must not mark a call that ran.
 func (w *Writer) otherHalf(r *Row) *Row {
 	if r == nil || r.Line == "" {
 		return nil
 	}
-	return w.find(`WHERE line = ? AND agent = ? AND (entry IS NULL) = ?`, r.Line, r.AgentID, r.Entry != nil)
+	other := w.find(sameLine, r.Line, r.AgentID, r.Entry != nil)
+	if other == nil || (other.Decision == client.CallStopped) != (r.Decision == client.CallStopped) {
+		return nil
+	}
+	return other
 }
+
+// sameLine must have no term that the index calls_line lacks, because an agent can name one line in any number of proofs.
+const sameLine = `WHERE line = ? AND agent = ? AND (entry IS NULL) = ?`
 
 // short returns the first 8 bytes of a hash, or nil if there is none.
 func short(hash string) any {

@@ -1,0 +1,21 @@
+package activity
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestProofsOfOneLineAreNotScanned: otherwise an agent that names one line in all its proofs makes each of them slower than the last.
+func TestProofsOfOneLineAreNotScanned(t *testing.T) {
+	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer x.Close()
+	var plan string
+	row := x.db.QueryRowContext(t.Context(), `EXPLAIN QUERY PLAN SELECT call FROM calls `+sameLine+` ORDER BY number DESC LIMIT 1`, "line", "agent", true)
+	if err := row.Scan(new(int), new(int), new(int), &plan); err != nil || strings.Count(plan, "=?") != strings.Count(sameLine, "?") {
+		t.Errorf("the plan is %q (%v), want an index with all terms of %q", plan, err, sameLine)
+	}
+}
