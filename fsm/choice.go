@@ -43,7 +43,7 @@ type DocumentStep struct {
 	// Seen is set if a region prepares this document although it is bound to another one. It is the round in which a quorum
 	// prepared this document since.
 	Seen int64
-	// Endorsements has the region's own signature in the steps that sign. In a commit, or if Seen is set, it has the
+	// Endorsements has the region's own signature in the steps that sign, and in a report. In a commit, or if Seen is set, it has the
 	// signatures of a quorum that prepared the document. In an adoption, it has those of a quorum that committed to it.
 	Endorsements []federation.Endorsement
 	// Report is the digest of the region's lock report in [StepReport], and zero in other steps. See [View.LockReport].
@@ -251,7 +251,8 @@ func (m *Machine) adoptDecided(s *DocumentStep, t int64) (taken bool, err error)
 	return true, m.putInForce(t)
 }
 
-// report records the region's lock report, once under each document, and adds its digest to the step.
+// report records the region's lock report, once under each document. The step must have the report's digest and the region's
+// signature. Other regions act on a report before a checkpoint covers it, and may get it from a former voter.
 func (m *Machine) report(s *DocumentStep, _ int64) (taken bool, err error) {
 	var last reportRecord
 	if _, err := load(m.enc, m.txn, stateKeyOf(stateReport, ""), &last); err != nil || last.Version >= s.Version {
@@ -260,12 +261,14 @@ func (m *Machine) report(s *DocumentStep, _ int64) (taken bool, err error) {
 	if needs, err := m.needsKeys(); err != nil || needs {
 		return false, err
 	}
-	if m.attached != nil { // the entry is re-executed, and the report came with it
-		s.Report, err = m.storeReport(s.Version, m.attached)
-	} else {
-		s.Report, err = m.reportLocks(s.Version)
+	text := m.attached // if the entry is re-executed, the report came with it
+	if text == nil {
+		text, err = reportOfLocks(m.enc, m.txn, m.doc)
 	}
-	return true, err
+	if err != nil || federation.DigestOf(text) != s.Report || !m.doc.SignedReport(m.cfg.Region, s.Report, s.Endorsements) {
+		return false, err
+	}
+	return true, m.storeReport(s.Version, s.Report, text)
 }
 
 // voteForDocument records a vote or its signature.

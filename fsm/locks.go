@@ -59,18 +59,32 @@ type reportRecord struct {
 // pendingKey is the key of [View.PendingOrigins]. It uses a name that no region can have.
 func pendingKey() []byte { return takenKey("?") }
 
-// reportLocks stores a report of this region's locks, and returns its digest.
-func (m *Machine) reportLocks(version int64) (digest [32]byte, err error) {
-	takenUnder, err1 := locksTakenUnder(m.enc, m.txn)
-	pending, err2 := pendingOrigins(m.enc, m.txn)
-	if err := errors.Join(err1, err2); err != nil {
+// DueReport returns the digest of the report that the region would publish now. The leader signs it for [StepReport].
+// It fails if another version of the document is in force.
+func (v *View) DueReport(version int64) (digest [32]byte, err error) {
+	doc, err := v.Document()
+	if err != nil {
 		return digest, err
 	}
+	if doc.Version != version {
+		return digest, fmt.Errorf("report the locks under version %d of the document: version %d is in force", version, doc.Version)
+	}
+	text, err := reportOfLocks(v.enc, v.snap, doc)
+	return federation.DigestOf(text), err
+}
+
+// reportOfLocks returns the text of a report of this region's locks. doc is the document in force.
+func reportOfLocks(e encoding, g store.Getter, doc *federation.Document) ([]byte, error) {
+	takenUnder, err1 := locksTakenUnder(e, g)
+	pending, err2 := pendingOrigins(e, g)
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
+	}
 	var notes [][]byte
-	for _, origin := range m.doc.RegionNames() {
-		lock, err := lockOf(m.enc, m.txn, origin)
+	for _, origin := range doc.RegionNames() {
+		lock, err := lockOf(e, g, origin)
 		if err != nil {
-			return digest, err
+			return nil, err
 		}
 		notes = append(notes, lock.Taken...)
 		if n := len(lock.Notes); n > 0 { // the last vote extends the earlier ones
@@ -78,8 +92,8 @@ func (m *Machine) reportLocks(version int64) (digest [32]byte, err error) {
 		}
 	}
 	text := appendStrings([]byte(`{"checkpoints":`), notes)
-	text = fmt.Appendf(text, `,"complete":%t,"pending":`, takenUnder >= version-1)
-	return m.storeReport(version, append(appendStrings(text, pending), '}'))
+	text = fmt.Appendf(text, `,"complete":%t,"pending":`, takenUnder >= doc.Version-1)
+	return append(appendStrings(text, pending), '}'), nil
 }
 
 // appendStrings appends a JSON array of strings.
@@ -95,11 +109,10 @@ func appendStrings[T string | []byte](text []byte, list []T) []byte {
 }
 
 // storeReport stores the text of a report. A voter makes the text itself. A node that follows the ledger receives it with the entry.
-func (m *Machine) storeReport(version int64, text []byte) ([32]byte, error) {
-	digest := federation.DigestOf(text)
+func (m *Machine) storeReport(version int64, digest [32]byte, text []byte) error {
 	m.txn.Set(documentKey(digest), text)
 	m.txn.Set(numbered(keyNamed, m.log.Size()), namingRecord(digest, false))
-	return digest, save(m.enc, m.txn, stateKeyOf(stateReport, ""), &reportRecord{Version: version, Digest: digest})
+	return save(m.enc, m.txn, stateKeyOf(stateReport, ""), &reportRecord{Version: version, Digest: digest})
 }
 
 // LockReport returns the region's newest report.

@@ -1,17 +1,20 @@
 package choose_test
 
 import (
+	"log/slog"
 	"slices"
 	"testing"
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/consensus/choose"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/internal/testregion"
+	"github.com/bizra/bizra/pci"
 )
 
 // vote proposes a vote of a region for a checkpoint of region b, with the best proofs that the ledger can give.
@@ -97,6 +100,45 @@ func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 	if refusal := c.vote("a", other, 30); refusal != fsm.RefusedTaken {
 		t.Errorf("region a votes for a ledger that contradicts a certificate: refusal %q, want %q", refusal, fsm.RefusedTaken)
 	}
+	c.mustVote("a", certified, 30)
+}
+
+// TestFormerVoterCannotForgeAReport: the document lists the founding voters of region c for ever, so region a may get its copy from one that was
+// stolen and removed long ago. The thief has none of the region's present keys, and appends a report without locks.
+func TestFormerVoterCannotForgeAReport(t *testing.T) {
+	c := newCluster(t, 4)
+	certified, other := testfed.Fork(40, 40, ""), testfed.Fork(40, 5, "'")
+	c.mustVote("c", certified, 19)
+	c.mustVote("d", certified, 19)
+	thief := &leader{Region: testregion.New(t, c.fed, "c")}
+	thief.driver = &choose.Driver{Ledgers: c.regions["c"].driver.Ledgers, Log: slog.New(slog.DiscardHandler),
+		CosignKey: func() (pci.Signer, error) { return testfed.Key("former cosign key"), nil }}
+	a := c.regions["a"]
+	a.offline = true
+	c.changeThreshold(0.96)
+
+	for _, l := range []*leader{thief, a} {
+		ledgers := &l.driver.Ledgers
+		read := ledgers.Read
+		ledgers.Read = func(region string, f func(*fsm.View) error) error {
+			if region == "c" {
+				return fsm.WithView(thief.Machine, f)
+			}
+			return read(region, f)
+		}
+	}
+	c.noCopy[[2]string{"a", "d"}] = true
+	for _, l := range []*leader{thief, thief, a, a, a} { // adopt, report, take over
+		l.driver.Poll(t.Context(), l)
+	}
+	if got := thief.Machine.InForce().Version; got != 2 {
+		t.Fatalf("the thief's ledger has version %d, want 2", got)
+	}
+	if c.vote("a", other, 30) == "" {
+		t.Fatal("region a votes for a ledger that contradicts a certificate")
+	}
+	clear(c.noCopy)
+	a.driver.Poll(t.Context(), a)
 	c.mustVote("a", certified, 30)
 }
 

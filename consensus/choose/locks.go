@@ -77,7 +77,7 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 		return err
 	}
 	if own.Version < doc.Version && slices.Contains(h.reporters, l.Region) {
-		return raft.StepDocument(&fsm.DocumentStep{Step: fsm.StepReport, Version: doc.Version}, nil)
+		return d.report(raft, doc)
 	}
 
 	// 2. Take over.
@@ -94,6 +94,24 @@ func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Docum
 	}
 	_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, notes, stillPending...))
 	return err
+}
+
+// report signs and proposes the region's report. The locks cannot change meanwhile, because the region does not vote before it has reported.
+func (d *Driver) report(raft Raft, doc *federation.Document) error {
+	digest, err := query(d.Ledgers, d.Ledgers.Region, func(v *fsm.View) ([32]byte, error) { return v.DueReport(doc.Version) })
+	if err != nil {
+		return err
+	}
+	key, err := d.CosignKey()
+	if err != nil {
+		return err
+	}
+	signature, err := key.Sign(doc.ReportText(digest))
+	if err != nil {
+		return err
+	}
+	return raft.StepDocument(&fsm.DocumentStep{Step: fsm.StepReport, Version: doc.Version, Report: digest,
+		Endorsements: []federation.Endorsement{{Region: d.Ledgers.Region, Signature: signature}}}, nil)
 }
 
 // previous returns the version of the document before doc.

@@ -17,7 +17,7 @@ type Vote struct {
 	Digest  [32]byte
 }
 
-// Endorsement is the signature of a region's cosign key under a vote. Its Raft must have committed the vote before.
+// Endorsement is the signature of a region's cosign key under a vote or a report of locks. Its Raft must have committed a vote before.
 type Endorsement struct {
 	Region    string
 	Signature [64]byte
@@ -42,6 +42,17 @@ func (d *Document) VoteText(v Vote) []byte {
 		step = "commit"
 	}
 	return fmt.Appendf(nil, "bizra-document-vote/v1\n%s\nversion %d\nround %d\n%s %x\n", d.Name, v.Version, v.Round, step, v.Digest)
+}
+
+// ReportText returns the text that a region signs for its report of locks under this document. digest is that of the report.
+func (d *Document) ReportText(digest [32]byte) []byte {
+	return fmt.Appendf(nil, "bizra-lock-report/v1\n%s\nversion %d\n%x\n", d.Name, d.Version, digest)
+}
+
+// SignedReport reports whether the list has exactly one signature, that of the region under its report of locks.
+func (d *Document) SignedReport(region string, digest [32]byte, list []Endorsement) bool {
+	r, ok := d.Region(region)
+	return ok && len(list) == 1 && list[0].Region == region && ed25519.Verify(r.CosignKey[:], d.ReportText(digest), list[0].Signature[:])
 }
 
 // CheckEndorsement verifies a region's signature under a vote.
