@@ -49,8 +49,8 @@ func (l *leader) Attest(_ context.Context, command []byte) (*fsm.Attested, error
 	return l.Apply(command).Attested, nil
 }
 
-func newCluster(t *testing.T, regions int) *cluster {
-	c := &cluster{t: t, fed: testfed.New(regions, 1), regions: map[string]*leader{}, noCopy: map[[2]string]bool{}}
+func newCluster(t *testing.T, regions int, changes ...func(*federation.Document)) *cluster {
+	c := &cluster{t: t, fed: testfed.New(regions, 1, changes...), regions: map[string]*leader{}, noCopy: map[[2]string]bool{}}
 	for _, name := range testfed.RegionNames(regions) {
 		r := testregion.New(t, c.fed, name)
 		read := func(region string, read func(*fsm.View) error) error {
@@ -134,6 +134,30 @@ func TestDriversRemoveARegion(t *testing.T) {
 	c.change(removeFifth)
 	if by, other := c.regions["e"].driver.EndedBy(), c.regions["a"].driver.EndedBy(); by != 2 || other != 0 {
 		t.Errorf("the removed region was ended by version %d and another one by %d, want 2 and 0", by, other)
+	}
+}
+
+// TestFoundingAtALaterVersion: the operators amended the document before they started any region, so no ledger has the previous version.
+func TestFoundingAtALaterVersion(t *testing.T) {
+	for _, tc := range []struct {
+		name       string
+		generation int64    // of region d
+		silent     []string // regions that never start
+		want       fsm.RefusalReason
+	}{
+		{"all regions start", 0, nil, ""},
+		{"one region never starts", 0, []string{"d"}, ""},
+		{"the amendment added a region", 2, nil, ""},
+		{"the silent regions may have voted before", 0, []string{"c", "d"}, fsm.RefusedLocks},
+	} {
+		c := newCluster(t, 4, testfed.Later(2), func(d *federation.Document) { d.Regions[3].Generation = tc.generation })
+		for _, name := range tc.silent {
+			c.regions[name].offline, c.noCopy[[2]string{"a", name}] = true, true
+		}
+		c.settle()
+		if refusal := c.vote("a", testfed.Fork(40, 40, ""), 19); refusal != tc.want {
+			t.Errorf("%s: the first vote of region a has the refusal %q, want %q", tc.name, refusal, tc.want)
+		}
 	}
 }
 

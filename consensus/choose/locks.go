@@ -123,13 +123,23 @@ func (l Ledgers) previous(doc *federation.Document) (*federation.Document, error
 	return federation.Parse(text)
 }
 
-// beganTogether reports whether the ledgers of all regions began with this document. If so, there are no locks to take over. That can
-// also happen at a version above 1.
+// beganTogether reports whether the federation was founded with this document, which may have a version above 1. If so, there are no
+// locks to take over.
+//
+// It is enough that the ledgers of a quorum began with it. Had the regions chosen it, any quorum would include an honest one that committed to it.
+// A region that joins also begins with the document, so all ledgers must have begun with it if the document has a new generation.
 func (l Ledgers) beganTogether(doc *federation.Document) bool {
-	return !slices.ContainsFunc(doc.Regions, func(r federation.Region) bool {
-		first, err := query(l, r.Name, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) })
-		return r.Generation != 0 || err != nil || first.Outcome.Document != doc.Version
-	})
+	began, needed := 0, federation.DecisionQuorum(len(doc.Regions))
+	for i := range doc.Regions {
+		r := &doc.Regions[i]
+		if r.Generation == doc.Version {
+			needed = len(doc.Regions)
+		}
+		if first, err := query(l, r.Name, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) }); err == nil && first.Outcome.Document == doc.Version {
+			began++
+		}
+	}
+	return began >= needed
 }
 
 // handover has the reports for the change from before to doc, as far as this node knows them.
