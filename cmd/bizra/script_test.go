@@ -155,8 +155,8 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	cfg := node.Config{Home: ts.MkAbs(args[0]), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: "127.0.0.1:0", Version: "test"}
 	cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
-	// A stall must not change the leader. No script waits for these timeouts, because a region's only voter elects itself at once.
-	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = 10*time.Second, 10*time.Second, 9*time.Second
+	// A stall must not change the leader. Long timeouts cost little, because the only voter of a region elects itself at once.
+	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = 5*time.Second, 5*time.Second, 4*time.Second
 	cfg.API.OpenEntries = ts.Getenv("OPEN_ENTRIES") == "true"
 	if key, err := federation.ParseKey(ts.Getenv("READER")); err == nil {
 		cfg.API.Readers = [][32]byte{key}
