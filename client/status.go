@@ -136,6 +136,7 @@ type RegionStatus struct {
 	Blamed     string      `json:"blamed,omitempty"`      // entry or seal from most of its nodes that failed re-execution
 	Rebuilt    int         `json:"rebuilt,omitempty"`     // how often the copy was discarded since the node started
 	Reason     string      `json:"reason,omitempty"`      // why the copy does not follow the region
+	Denied     bool        `json:"denied,omitempty"`      // the region does not accept this node as a voter of the federation
 
 	Voted     int64  `json:"voted"`               // number of its entries that this region voted for
 	Certified int64  `json:"certified"`           // number of its entries that its newest known certificate covers

@@ -36,7 +36,7 @@ func TestDoctorOfARegion(t *testing.T) {
 		return code
 	}
 	code := expect([]string{"--node", first.Ready.HTTP}, `ok +versions +all nodes run`, `ok +region +a is ready; voters: 3`, `ok +clocks +at most \d+ ms between a-1 and a-[23]`, `ok +connections +a-1 and a-2 reach each other, at /ip4/`,
-		`FAULT +connections +a-1 cannot connect to a-3: .*refused`, `Open the port between them, or`)
+		`FAULT +connections +a-1 cannot connect to a-3: .*refused`, `Start the node if it is down. Otherwise open the port`)
 	if code != 1 {
 		t.Errorf("exit code %d", code)
 	}

@@ -134,6 +134,11 @@ func (s *regionView) federationProblems() (list []Problem) {
 		add(now, "Region "+s.Region+" is no longer a part of the federation", "The other regions have removed or replaced it, and no longer confirm its calls.", "Ask their operators. If a new region took its place, use its machines.")
 		return list
 	}
+	if len(s.Regions) > 0 && !slices.ContainsFunc(s.Regions, func(r client.RegionStatus) bool { return !r.Denied }) {
+		add(today, "All other regions refuse "+s.Node, "They have removed region "+s.Region+", or do not know this machine yet. Its calls are recorded, but not confirmed.",
+			"Ask their operators whether `bizra federation status` lists region "+s.Region+".")
+		return list
+	}
 	if s.Local != nil && s.Local.Local {
 		add(today, "No other region can be reached", "Region "+s.Region+" continues alone. Its records are confirmed later.", "Check the network of its machines.")
 		return list

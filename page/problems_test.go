@@ -87,6 +87,7 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 		{func(s *client.Status, _ *client.RegionStatus) { s.Voters[1].Silent = true }, "a-2 does not answer"},
 		{func(s *client.Status, _ *client.RegionStatus) { s.Document.EndedBy = 4 }, "Region a is no longer a part of the federation"},
 		{func(s *client.Status, _ *client.RegionStatus) { s.Local = &client.LocalEvent{Local: true} }, "No other region can be reached"},
+		{func(_ *client.Status, o *client.RegionStatus) { o.Denied = true }, "All other regions refuse a-1"},
 		{func(_ *client.Status, o *client.RegionStatus) { o.Evidence = true }, "Region b signed two versions of its record that contradict each other"},
 		{func(_ *client.Status, o *client.RegionStatus) { o.Diverged = "entry 7" }, "The record of region b breaks the rules"},
 		{func(_ *client.Status, o *client.RegionStatus) { o.Refuses = "the time went back" }, "Region b refuses to confirm region a"},

@@ -339,7 +339,7 @@ func (c *nodeCheck) versions(s *client.Status, peers *client.Peers) {
 }
 
 func (c *nodeCheck) connection(self string, v *client.VoterReach) {
-	do := "Open the port between them, or start the unreachable node with --announce and an address that works."
+	do := "Start the node if it is down. Otherwise open the port between them, or give it --announce with an address that works."
 	if strings.Contains(v.To.Fault, p2p.ErrCallRefused.Error()) {
 		do = "The port is open, but that node refuses this one: `bizra status` says why."
 	}

@@ -302,7 +302,11 @@ func saveKeys(dir string, keys map[string]*pci.PrivateKey) error {
 
 // writeDocument writes a federation document to a new file that everybody may read.
 func writeDocument(path string, doc *federation.Document) error {
-	return durable.Create(path, append(doc.Canonical(), '\n'), 0o644)
+	err := durable.Create(path, append(doc.Canonical(), '\n'), 0o644)
+	if errors.Is(err, fs.ErrExist) {
+		return fmt.Errorf("%s exists already: delete it, or choose another file", path)
+	}
+	return err
 }
 
 // fillNewDir creates a folder that must not exist, and calls fill. If that fails, it removes the folder again.

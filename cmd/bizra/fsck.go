@@ -2,10 +2,12 @@ package main
 
 import (
 	"encoding/hex"
+	"fmt"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node/offline"
 )
 
@@ -46,6 +48,10 @@ func runFsck(cmd *cobra.Command, _ []string) (err error) {
 		Root     string `json:"root"`
 		State    string `json:"state"`
 	}{home, report.Entries, report.Sessions, report.Agents, report.Seals, report.Applied, hex.EncodeToString(report.Root[:]), hex.EncodeToString(report.State[:])}
-	return showf(cmd, result, "ledger and state of %s are correct: %d entries re-executed, %d sessions, %d agents, %d seals\nroot   %s\nstate  %s\n",
-		filepath.Clean(home), report.Entries, report.Sessions, report.Agents, report.Seals, result.Root, result.State)
+	checked := filepath.Clean(home)
+	if region != "" {
+		checked = fmt.Sprintf("the copy of region %s in %s", region, checked)
+	}
+	return showf(cmd, result, "ledger and state of %s are correct: %s re-executed, %s, %s, %s\nroot   %s\nstate  %s\n", checked, entries(report.Entries),
+		words.Count(report.Sessions, "session", "sessions"), words.Count(report.Agents, "agent", "agents"), words.Count(report.Seals, "seal", "seals"), result.Root, result.State)
 }

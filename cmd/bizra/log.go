@@ -159,9 +159,11 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 		return err
 	}
 	follow := boolFlag(cmd, "follow")
-	if len(chosen) == 0 && !follow && !asJSON(cmd) {
+	if len(chosen) == 0 && !asJSON(cmd) {
 		noteNoCalls(cmd)
-		return nil
+		if !follow {
+			return nil
+		}
 	}
 	addCommands(cmd, chosen)
 	if l, ok := from.(*localCalls); ok {
@@ -276,6 +278,9 @@ func (p *logPrinter) list(calls ...client.Call) error {
 				return err
 			}
 		}
+		return nil
+	}
+	if len(calls) == 0 { // the first calls decide the names and widths of the columns
 		return nil
 	}
 	first := p.table.widths == nil

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/words"
 )
 
 func newPeersCommand() *cobra.Command {
@@ -42,7 +43,7 @@ func printPeers(w io.Writer, peers *client.Peers) {
 		if r.Seen != "" {
 			heard = ", as of " + r.Seen
 		}
-		fmt.Fprintf(w, "region %s: %d nodes alive, %d suspect, %d left%s\n", r.Region, r.Alive, r.Suspect, r.Left, heard)
+		fmt.Fprintf(w, "region %s: %s alive, %d suspect, %d left%s\n", r.Region, words.Count(r.Alive, "node", "nodes"), r.Suspect, r.Left, heard)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/page"
 )
 
@@ -71,13 +72,13 @@ func printStatus(out io.Writer, s *client.Status) {
 	if s.Ledger.Size == 0 {
 		fmt.Fprintf(w, "ledger\tno entries yet\n")
 	} else {
-		fmt.Fprintf(w, "ledger\t%d entries, root %s\n", s.Ledger.Size, s.Ledger.Root)
+		fmt.Fprintf(w, "ledger\t%s, root %s\n", entries(s.Ledger.Size), s.Ledger.Root)
 	}
 	if seal := s.Ledger.Seal; seal != nil {
-		fmt.Fprintf(w, "seal\tnumber %d of %d entries at %s, state %s\n", seal.Number, seal.Size, seal.Time, seal.State)
+		fmt.Fprintf(w, "seal\tnumber %d of %s at %s, state %s\n", seal.Number, entries(seal.Size), seal.Time, seal.State)
 	}
 	if b := s.Breakers; b != (client.BreakerCounts{}) {
-		fmt.Fprintf(w, "breaker\t%d agents throttled, %d muted, %d on probation\n", b.Throttled, b.Muted, b.Probation)
+		fmt.Fprintf(w, "breaker\t%s throttled, %d muted, %d on probation\n", words.Count(b.Throttled, "agent", "agents"), b.Muted, b.Probation)
 	}
 	if d := s.Disk; d != nil {
 		free := fmt.Sprintf("%d MiB free", d.FreeBytes>>20)
@@ -94,6 +95,9 @@ func printStatus(out io.Writer, s *client.Status) {
 		if v.Leader {
 			leads = ", leads"
 		}
+		if v.Silent {
+			leads += ", DOES NOT ANSWER"
+		}
 		if v.Detail != "" {
 			leads += ", its change waits: " + v.Detail
 		}
@@ -105,6 +109,8 @@ func printStatus(out io.Writer, s *client.Status) {
 	}
 	w.Flush()
 }
+
+func entries(n int64) string { return words.Count(n, "entry", "entries") }
 
 // versionText returns the state version in force, and the nodes that delay the next one.
 func versionText(v *client.StateVersionStatus) string {
@@ -126,10 +132,10 @@ func printAttestation(w io.Writer, s *client.Status) {
 	a := &s.Attestation
 	certified := "nothing yet"
 	if a.Certified > 0 {
-		certified = fmt.Sprintf("%d entries, until %s", a.Certified, a.Time)
+		certified = fmt.Sprintf("%s, until %s", entries(a.Certified), a.Time)
 	}
 	if a.Needed > 0 {
-		certified += fmt.Sprintf("; %d seals wait, each for the votes of %d other regions", a.Waiting, a.Needed)
+		certified += fmt.Sprintf("; %s for the votes of %s", words.Count(a.Waiting, "seal waits", "seals wait"), words.Count(a.Needed, "other region", "other regions"))
 	}
 	fmt.Fprintf(w, "certified\t%s\n", certified)
 	if len(a.Missing) > 0 {
@@ -157,7 +163,7 @@ func printAttestation(w io.Writer, s *client.Status) {
 }
 
 func regionText(r *client.RegionStatus) string {
-	text := fmt.Sprintf("%d entries re-executed, %d behind, voted for %d, certified %d", r.Size, r.LagEntries, r.Voted, r.Certified)
+	text := fmt.Sprintf("%s re-executed, %d behind, voted for %d, certified %d", entries(r.Size), r.LagEntries, r.Voted, r.Certified)
 	switch {
 	case r.Evidence:
 		return text + ", EVIDENCE: it signed two contradicting statements, and gets no votes"

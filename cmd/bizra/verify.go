@@ -42,7 +42,10 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 			if err != nil {
 				return err
 			}
-			err = verify(cmd, text, earlierDocument(path, doc, text))
+			doc, missing := earlierDocument(path, doc, text)
+			if err = verify(cmd, text, doc); err != nil && missing != "" {
+				err = fmt.Errorf("%w. The bundle is older than the document: copy %s from the home of a node to %s", err, filepath.Base(missing), missing)
+			}
 			if kind := misread(args[0], text, kindBundle, nil); kind != nil && errors.Is(err, certificate.ErrNotValid) {
 				err = fmt.Errorf("%w: %w", certificate.ErrNotValid, kind)
 			}
@@ -54,25 +57,26 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 }
 
 // earlierDocument returns the version of the federation document that a bundle names, if doc is newer. It looks for federation-1.json and
-// so on beside doc, where nodes store them. Each version has the digest of the one before. If one is missing, earlierDocument returns doc.
-func earlierDocument(path string, doc *federation.Document, bundle []byte) *federation.Document {
+// so on beside doc, where nodes store them. Each version has the digest of the one before. If one is missing, earlierDocument returns doc and that file.
+func earlierDocument(path string, doc *federation.Document, bundle []byte) (found *federation.Document, missing string) {
 	b, err := certificate.ParseBundle(bundle)
 	if err != nil {
-		return doc // the caller reports the error
+		return doc, "" // the caller reports the error
 	}
 	named, err := fsm.UnverifiedCheckpoint(b.Certificate)
 	if err != nil {
-		return doc
+		return doc, ""
 	}
-	found := doc
+	found = doc
 	for found.Version > named.Document {
-		before, err := readDocument(filepath.Join(filepath.Dir(path), fmt.Sprintf("federation-%d.json", found.Version-1)))
+		file := filepath.Join(filepath.Dir(path), fmt.Sprintf("federation-%d.json", found.Version-1))
+		before, err := readDocument(file)
 		if err != nil || before.Digest() != found.Previous {
-			return doc
+			return doc, file
 		}
 		found = before
 	}
-	return found
+	return found, ""
 }
 
 // readBundle reads the text of a bundle without checking it.

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/p2p"
 )
 
 // alarmsMax limits the stored alarms. The oldest is dropped first.
@@ -275,7 +276,7 @@ func (rp *Reporter) Regions() []client.RegionStatus {
 		case !st.Open:
 			r.Reason = st.Error
 		case !st.Following:
-			r.Reason = st.LastError
+			r.Reason, r.Denied = st.LastError, strings.Contains(st.LastError, p2p.ErrCallRefused.Error())
 		}
 		list = append(list, r)
 	}
