@@ -304,7 +304,7 @@ func (w *Writer) Join(r *Row, entry int64, digest, session string) error {
 }
 
 // JoinProof merges the call with an id in the machine's log and the proof that names it, if the index has both.
-// The log names the entry only some time after the ledger has it. Until then, the call would be listed twice.
+// The hook logs the index of the entry a moment after the commit. Without JoinProof, the call would be listed twice in between.
 func (w *Writer) JoinProof(id string) error {
 	r := w.FindRecord(id)
 	if proof := w.otherHalf(r); proof != nil {

@@ -317,7 +317,7 @@ func TestFullOutbox(t *testing.T) {
 		t.Fatal(err)
 	}
 	first := h.itemPath(&i)
-	for i.Seq++; i.Seq <= OutboxItemsMax-1; i.Seq++ { // only the names count, and so many synced writes would stall the disk
+	for i.Seq++; i.Seq <= OutboxItemsMax-1; i.Seq++ { // links are enough, and much faster than synced writes
 		if err := os.Link(first, h.itemPath(&i)); err != nil {
 			t.Fatal(err)
 		}

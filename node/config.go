@@ -92,7 +92,7 @@ func (c Config) validate() error {
 
 // Env provides a node's disk, network and clock. The simulator has its own, and runs the same node otherwise.
 //
-// Two things are not in Env: Config.Raft.OpenLog opens Raft's log, and Raft's other files are always in the home.
+// Env does not cover Raft's storage. Config.Raft.OpenLog opens Raft's log, and Raft's other files are always in the home.
 type Env interface {
 	// OpenHome reads and locks the home of a node that is about to run.
 	OpenHome(dir string) (*home.Home, error)

@@ -35,7 +35,7 @@ type measures struct {
 	spread    map[string]map[int64]*arrivals // by region and size of the certificate
 }
 
-// publication says when and by whom a certificate was first published.
+// publication records the time and the sender of a certificate's first publication.
 type publication struct {
 	at time.Time
 	by int // number of the node

@@ -210,10 +210,10 @@ func (s *laptopStatus) writeRegion(line func(name, format string, args ...any)) 
 	case s.Joined && s.Process == 0: // only the service knows the size of the ledger
 		line("records", "go to region %s of %s when the service runs", s.Region, s.Federation)
 	case s.Joined:
-		line("records", "go to region %s of %s, %s", s.Region, s.Federation, words.Count(s.Entries, "entry", "entries"))
+		line("records", "go to region %s of %s, %s", s.Region, s.Federation, entries(s.Entries))
 	case s.Problem != "":
 		line("records", "the region of this machine does not answer: %s", s.Problem)
 	case s.Process != 0:
-		line("records", "%s, only on this machine: committed, not attested", words.Count(s.Entries, "entry", "entries"))
+		line("records", "%s, only on this machine: committed, not attested", entries(s.Entries))
 	}
 }

@@ -67,8 +67,8 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 	return err
 }
 
-// DocumentText looks for a federation document in this region's state, and then in the copies. If no ledger has it, DocumentText
-// returns [fsm.ErrNotFound]. If this region's state was unreadable, it returns that error instead.
+// DocumentText looks for a federation document in this region's state, and then in the copies. If it finds none, the error is
+// [fsm.ErrNotFound], or the error of reading this region's state if that failed.
 func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	read := func(v *fsm.View) ([]byte, error) { return v.DocumentText(digest) }
 	text, err := query(l, l.Region, read)

@@ -80,7 +80,7 @@ func verifyReal(_ context.Context, dir string, _ fsm.Progress) (uint64, error) {
 	return index, errors.Join(m.Close(), st.Close())
 }
 
-// steadyTimeout is Raft's heartbeat timeout in a real region. It is so long that a busy machine does not change the leader.
+// steadyTimeout is Raft's heartbeat timeout in a real region. A shorter one causes elections on a busy machine.
 const steadyTimeout = 15 * time.Second
 
 func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {

@@ -114,7 +114,8 @@ func (f *keyForms) add(beginning string) {
 	}
 }
 
-// next skips the bytes from i on at which no credential can begin. It stops at the first byte and at the last two.
+// next returns the first position from i on where a credential may begin. It never skips position 0 or the last two positions,
+// because the search needs one byte before a position and two after it.
 func (f *keyForms) next(text string, i int) int {
 	if i == 0 {
 		return 0

@@ -28,7 +28,7 @@ func (k token) Sign(message []byte) ([64]byte, error) {
 }
 
 // TestKeysInAToken: regions sign with tokens. While the token of the origin or of the cosigning regions is removed, there is no
-// certificate. When it is back, there is one, without a restart. The machine is never blocked.
+// certificate. Certificates resume without a restart when the token is back. The machine is never blocked.
 func TestKeysInAToken(t *testing.T) {
 	for _, c := range []struct {
 		name   string
