@@ -163,19 +163,26 @@ func TestFoundingAtALaterVersion(t *testing.T) {
 
 func removeFifth(d *federation.Document) { d.Regions = d.Regions[:4] }
 
+// liarDecidesRemoval makes the liar d show the decision to remove e. Afterwards, d and e are offline.
+func liarDecidesRemoval(t *testing.T, c *cluster) *testfed.Federation {
+	t.Helper()
+	liar, leaver := c.regions["d"], c.regions["e"]
+	next := c.approve(removeFifth)
+	for range 2 { // it prepares and signs
+		liar.driver.Poll(t.Context(), liar)
+	}
+	liar.offline, leaver.offline = true, true
+	c.settle()
+	c.showDecision(liar, next)
+	return next
+}
+
 // TestLiarWithholdsItsReportWhileARegionLeaves: the liar d shows the decision, but never reports. The honest region e is slow, and
 // nobody follows its ledger once it is removed. The three honest regions that stay must manage alone.
 func TestLiarWithholdsItsReportWhileARegionLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
-		liar, leaver := c.regions["d"], c.regions["e"]
-		next := c.approve(removeFifth)
-		for range 2 { // it prepares and signs
-			liar.driver.Poll(t.Context(), liar)
-		}
-		liar.offline, leaver.offline = true, true
-		c.settle()
-		c.showDecision(liar, next)
+		next := liarDecidesRemoval(t, c)
 		c.settle()
 		<-time.After(time.Hour) // in virtual time: the result must not depend on a timeout
 		c.adopt(next)
@@ -188,17 +195,11 @@ func TestLiarWithholdsItsReportWhileARegionLeaves(t *testing.T) {
 // They need its signed commit.
 func TestLiarShowsTheDecisionOnlyToTheLeaver(t *testing.T) {
 	c := newCluster(t, 5)
-	liar, leaver := c.regions["d"], c.regions["e"]
-	next := c.approve(removeFifth)
-	for range 2 { // it prepares and signs
-		liar.driver.Poll(t.Context(), liar)
-	}
-	liar.offline, leaver.offline = true, true
-	c.settle()
-	c.showDecision(liar, next)
+	next := liarDecidesRemoval(t, c)
 	for _, name := range []string{"a", "b", "c"} {
 		c.noCopy[[2]string{name, "d"}] = true
 	}
+	leaver := c.regions["e"]
 	leaver.offline = false
 	leaver.driver.Poll(t.Context(), leaver)
 	c.adopt(next)
