@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -115,8 +116,14 @@ func (e *Entry) receipt(con *constitution.Constitution) Receipt {
 	if o.Code == pci.RejectPolicyMismatch && con != nil {
 		r.PolicyHash = con.PolicyHash()
 	}
-	if o.Reason == reasonSNRMeasured && con != nil {
-		r.ClaimMin = claimMin(con, r.Action)
+	switch claims := &e.Envelope.Metadata; {
+	case con == nil:
+	case o.Reason == reasonSNR, o.Reason == reasonSNRMeasured:
+		r.Claim, r.ClaimMin = claims.SNRScore, claimMin(con, r.Action)
+	case o.Reason == reasonIhsan:
+		r.Claim, r.ClaimMin = claims.IhsanScore, con.Thresholds.IhsanMin
+	case o.Reason == string(market.ReasonIhsan):
+		r.Claim, r.ClaimMin = claims.IhsanScore, market.IhsanMin
 	}
 	if o.Ruling != nil && con != nil && con.PolicyHash() == e.Envelope.Payload.PolicyHash {
 		r.RuleMessage = ruleMessage(con, o.Ruling)

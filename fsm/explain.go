@@ -8,7 +8,9 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
 )
 
 // This file turns the numbers of an outcome into sentences. They are made when a receipt is shown and are never stored.
@@ -18,6 +20,12 @@ func (r *Receipt) explain() string {
 	switch {
 	case r.Reason == reasonSNRMeasured && r.Agent != nil:
 		return explainClaim(r.Agent, r.ClaimMin)
+	case r.Code == pci.RejectIhsanBelowMin && r.Claim < r.ClaimMin:
+		return fmt.Sprintf("metadata.ihsan_score is %v, but must be at least %.4g.", r.Claim, r.ClaimMin)
+	case r.Reason == reasonSNR && r.Claim < r.ClaimMin:
+		return fmt.Sprintf("metadata.snr_score is %v, but must be at least %.4g.", r.Claim, r.ClaimMin)
+	case r.Beyond != nil:
+		return market.Reason(r.Reason).Comparison(r.Beyond.Value, r.Beyond.Limit) + " " + sentence(r.Reason)
 	case r.Reason == reasonBreaker && r.Agent != nil:
 		return explainBreaker(r.Agent, r.AgentID)
 	case (r.Reason == reasonQuota || r.Reason == ReasonSharedQuota) && r.Agent != nil:
@@ -38,7 +46,7 @@ func (r *Receipt) explain() string {
 }
 
 func explainUnlicensed(u *outcome.Unlicensed) string {
-	return fmt.Sprintf("data.resource needs %d units of %v, but owner %.80q has licences for %d. Get a free licence with `bizra market issue %v %d`, or buy one from its holder with `bizra market buy`; `bizra market show` lists them.",
+	return fmt.Sprintf("data.resource needs %d units of %v, but owner %.80q has licences for %d. Get a free licence with `bizra market issue %v %d --price CREDITS`, or buy one from its holder with `bizra market buy`; `bizra market licences` lists them.",
 		u.Asked, u.Resource, u.Owner, u.Held, u.Resource, u.Asked-u.Held)
 }
 

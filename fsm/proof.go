@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -239,12 +240,20 @@ func (m *Machine) findSender(env *pci.Envelope, act *action) (sender, error) {
 	if err != nil {
 		return sender{}, err
 	}
+	if !found {
+		if id, err := m.txn.Get(stateKeyOf(stateKey, string(key[:]))); err == nil {
+			return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is not registered in region %q, but its public key is, as agent %.80q: sign with that ID (--agent-id)",
+				env.Sender.AgentID, m.cfg.Region, id)
+		} else if !errors.Is(err, store.ErrNotFound) {
+			return sender{}, err
+		}
+	}
 	if !found && m.constitution.Limits.OpenRegistration {
 		var taken *pci.Reject
 		if err := m.checkKeyUnused(m.txn, key); err != nil && !errors.As(err, &taken) {
 			return sender{}, err
 		} else if err != nil {
-			return sender{}, pci.Rejectf(pci.RejectRoleViolation, "the public key is registered under another agent ID, or is an operator's, a node's or a region's: name the ID that it is registered under (`bizra agent list` shows all, `bizra submit --agent-id` takes it)")
+			return sender{}, pci.Rejectf(pci.RejectRoleViolation, "the public key is an operator's, a node's or a region's: create a key for the agent with `bizra keygen`")
 		}
 		a = Agent{ID: env.Sender.AgentID, PublicKey: key, Type: env.Sender.AgentType, Owner: env.Sender.AgentID, SelfRegistered: true}
 		return sender{agent: a, newcomer: true}, nil

@@ -45,6 +45,7 @@ const (
 	reasonOneRegion      = "one-region"
 	reasonVersionNotNext = "version-not-next"
 	reasonUnlicensed     = "unlicensed"
+	reasonSelfRegistered = "self-registered"
 
 	reasonApprovalNeeded  = "approval-needed"
 	reasonApprovalUnknown = "approval-unknown"
@@ -91,6 +92,7 @@ var sentences = map[string]string{
 	reasonApprovesItself:         "An agent cannot approve its own calls; a person approves them with another key.",
 	reasonApprovesOther:          "An approver can approve only calls of agents that have the same owner.",
 	reasonBudgetNone:             "data.use charges a budget, but the session has none yet; it gets one with a standard step to computing.",
+	reasonSelfRegistered:         "An agent that registered itself cannot hold credits or licences. An operator must first register it, with the same id and key: `bizra agent register`.",
 	reasonNeedsQuorum:            "In a federation of several regions, a quorum of them chooses the next document; approve it with `bizra federation approve`.",
 	reasonOneRegion:              "A federation of one region needs no approvals; adopt the document with federation.adopt.",
 	reasonVersionNotNext:         "data.version must be one more than that of the document in force; GET /v1/federation shows it.",
@@ -99,7 +101,7 @@ var sentences = map[string]string{
 	session.ReasonNotATip:        "payload.state_hash is not a tip of the session, because another step came first; read the session's tips and sign again.",
 	session.ReasonOpenNeedsEmpty: "session.open needs an empty payload.state_hash.",
 	session.ReasonAgentNotNamed:  "Only the agent that opened the session, or one that it named then, may take a step in it.",
-	session.ReasonStepNotAllowed: "No step leads from the session's state to this one; docs/protocol.md has the table of steps.",
+	session.ReasonStepNotAllowed: "No step leads from the session's state to this one. The usual order is active, computing, validated, committed, and active again; docs/protocol.md has the table of steps.",
 	session.ReasonRecoveryReason: "A step of type recovery must give a reason.",
 	session.ReasonTooManyTips:    fmt.Sprintf("A session has at most %d tips; merge or end some first.", session.TipsMax),
 	session.ReasonHeadsDiffer:    "Only tips in the same state can be merged.",

@@ -21,8 +21,9 @@ type Receipt struct {
 	outcome.Details          // of the entry; without one, of a refusal by the agent's breaker or quota
 	// RuleMessage is the message of the rule in Ruling, if its constitution is still in force.
 	RuleMessage string `cbor:"19,keyasint,omitempty"`
-	// ClaimMin is the lowest snr_score with which such a proof can pass. It is set if the agent claimed more than its
-	// record supports, so that it does not claim too little the next time.
+	// Claim is the ihsan_score or snr_score for which the proof was refused, and ClaimMin the lowest one with which such a
+	// proof can pass.
+	Claim    float64 `cbor:"28,keyasint,omitempty"`
 	ClaimMin float64 `cbor:"21,keyasint,omitempty"`
 	Repeated bool    `cbor:"14,keyasint,omitempty"` // a retry got the receipt of the first attempt
 	// PolicyHash is the hash of the constitution in force, if the proof was refused because it names another one.

@@ -132,11 +132,35 @@ func (m *Machine) checkSupply(next *federation.Document) error {
 	return nil
 }
 
+// checkTraders keeps agents that registered themselves out of the market. Their names cost nothing, so one person could collect
+// many shares of the tax. Such an agent also chose its owner's name, which may be that of somebody else's account.
+func (m *Machine) checkTraders(j *judgement) error {
+	if j.sender.agent.SelfRegistered {
+		return refuse(pci.RejectADLInvalidTx, reasonSelfRegistered)
+	}
+	pay, ok := j.act.trade.(market.Pay)
+	if !ok {
+		return nil
+	}
+	payee, found, err := m.agent(pay.To)
+	if err != nil || !found || !payee.SelfRegistered || payee.RevokedMillis != 0 {
+		return err
+	}
+	// Nobody can stop the payments to an existing account by taking its name.
+	if _, exists, err := m.marketRecords().Holder(pay.To); err != nil || exists {
+		return err
+	}
+	return refuse(pci.RejectADLInvalidTx, reasonSelfRegistered)
+}
+
 // applyTrade applies a market action.
 func (m *Machine) applyTrade(j *judgement) error {
 	defer m.leave(m.enter(LayerMarket))
 	mk, err := m.openMarket()
 	if err != nil {
+		return err
+	}
+	if err := m.checkTraders(j); err != nil {
 		return err
 	}
 	action := j.act.trade
@@ -148,6 +172,9 @@ func (m *Machine) applyTrade(j *judgement) error {
 	var refusal *market.RefusedError
 	switch {
 	case errors.As(err, &refusal):
+		if refusal.Value != 0 {
+			j.out.Beyond = &outcome.Beyond{Value: refusal.Value, Limit: refusal.Limit}
+		}
 		return refuse(refusal.Reason.Code(), string(refusal.Reason))
 	case err != nil:
 		return fmt.Errorf("take a step in the market: %w", err)
@@ -168,6 +195,9 @@ func (m *Machine) checkLicences(j *judgement) error {
 	defer m.leave(m.enter(LayerMarket))
 	mk, err := m.openMarket()
 	if err != nil {
+		return err
+	}
+	if err := m.checkTraders(j); err != nil {
 		return err
 	}
 	held, err := mk.Units(j.at.log, j.sender.agent.Owner, needs.kind)

@@ -485,3 +485,78 @@ func TestEpochsAreListedAcrossGaps(t *testing.T) {
 		}
 	}
 }
+
+// TestSelfRegisteredAgentsHoldNothing: a name costs nothing, so it must not lead to credits or licences.
+func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
+	r := newRig(t, testfed.New(1, 3, testfed.Market, testfed.Open))
+	alice := r.trader("alice")
+	r.want(pci.Success, alice.grant(1000*credit))
+	r.want(pci.Success, alice.issue("gpu", 4, 5*credit))
+	refused := func(env *pci.Envelope) {
+		t.Helper()
+		if got := r.want(pci.RejectADLInvalidTx, env); got.Reason != "self-registered" {
+			t.Errorf("%s by %s: reason %q, want self-registered", env.Payload.Action, env.Sender.AgentID, got.Reason)
+		}
+	}
+	useGPU := func(w *trader, head string) *pci.Envelope {
+		return w.agent.Sign("session.transition", to(w.agent.AgentID, "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head)
+	}
+	// The thief takes the name of Alice's owner.
+	thief, guest := &trader{r: r, agent: r.fed.Agent(alice.owner(), r.now)}, &trader{r: r, agent: r.fed.Agent("guest", r.now), operator: alice.operator}
+	head := ""
+	for _, w := range []*trader{thief, guest} {
+		refused(w.sign("market.pay", "to", "friend", "amount_micro", credit)) // as its first proof
+		head = r.want(pci.Success, w.agent.Sign("session.open", open(w.agent.AgentID), "")).Head
+		refused(useGPU(w, head))
+		refused(w.issue("cpu", 1, 5*credit))
+		refused(w.buy(0, 5*credit, 5*credit))
+		refused(w.reassess(0, credit))
+		refused(w.sign("market.release", "licence", 0))
+		refused(w.sign("market.pay", "to", "friend", "amount_micro", credit))
+	}
+	refused(alice.sign("market.pay", "to", "guest", "amount_micro", credit))
+	refused(alice.operator.Sign("market.pay", inMarket("to", "guest", "amount_micro", credit), ""))
+	r.want(pci.Success, alice.grant(credit)) // the thief cannot stop this
+
+	register := func(key federation.Key) *pci.Envelope {
+		return alice.operator.Sign("agent.register", inMarket("agent_id", "guest", "agent_type", "PAT", "public_key", key.String(), "owner", guest.owner()), "")
+	}
+	r.want(pci.RejectInvariantFailed, register(testfed.Key("another").Public()))
+	r.want(pci.Success, register(guest.agent.Key.Public()))
+	r.want(pci.RejectInvariantFailed, register(guest.agent.Key.Public()))
+	r.want(pci.Success, guest.grant(100*credit))
+	r.want(pci.Success, guest.issue("gpu", 1, 5*credit))
+	r.want(pci.Success, useGPU(guest, head))
+}
+
+// TestRefusalsNameValueAndLimit: whoever is refused for an amount learns both numbers, and can correct it at the next try.
+func TestRefusalsNameValueAndLimit(t *testing.T) {
+	r := newRig(t, testfed.New(1, 3, testfed.Market))
+	a, b := r.trader("alice"), r.trader("bob")
+	r.want(pci.Success, a.grant(1000*credit))
+	r.want(pci.Success, b.grant(10*credit))
+	r.want(pci.Success, a.issue("gpu", 4, 14*credit))
+	claim := func(ihsan, snr float64) *pci.Envelope {
+		return a.agent.Sign("session.open", open("s"), "", func(d *pci.Draft) { d.IhsanScore, d.SNRScore = ihsan, snr })
+	}
+	for _, c := range []struct {
+		env  *pci.Envelope
+		says string
+	}{
+		{claim(0.9, 0.95), "ihsan_score is 0.9, but must be at least 0.95."},
+		{claim(0.99, 0.8), "snr_score is 0.8, but must be at least 0.85."},
+		{b.issue("gpu", 61, 5*credit), "You asked for 61 units, and 60 are free."},
+		{b.issue("gpu", 6, 5*credit), "This needs 12 credits, and there are 10."},
+		{b.buy(0, 14*credit, 5*credit), "This needs 14 credits, and there are 10."},
+		{b.sign("market.pay", "to", "x", "amount_micro", 11*credit), "This needs 11 credits, and there are 10."},
+		{b.grant(1_000_000 * credit), "This needs 1000000 credits, and there are 998998."},
+		{b.buy(0, 9*credit, 5*credit), "The licence costs 14 credits, and your limit is 9."},
+		{b.issue("gpu", 1, 2*credit-1), "You would declare 1.999999 credits in all, and the minimum is 2."},
+		{b.issue("gpu", 1, 126*credit), "The Gini coefficient would be 0.4, and the limit is 0.35."},
+	} {
+		if got := r.submit(c.env)[0]; !strings.Contains(got.Message(), c.says) {
+			t.Errorf("%s: %s, want %q", c.env.Payload.Action, got.Message(), c.says)
+		}
+	}
+	r.want(pci.Success, b.issue("gpu", 1, 2*credit))
+}

@@ -133,6 +133,9 @@ func (m *Machine) registerAgent(a Agent, t int64) error {
 	if err != nil {
 		return err
 	}
+	if found && was.RevokedMillis == 0 && was.SelfRegistered && was.PublicKey == a.PublicKey { // the operator gives it an owner
+		return m.putAgent(a, was.RegisteredMillis)
+	}
 	if found && was.RevokedMillis == 0 {
 		return refuse(pci.RejectInvariantFailed, reasonAgentExists)
 	}

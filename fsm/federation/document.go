@@ -372,11 +372,7 @@ func (d *Document) checkRegions() error {
 		if i > 0 && d.Regions[i-1].Name >= r.Name {
 			return fmt.Errorf("federation document: regions must be sorted by name, each once: %q comes after %q", r.Name, d.Regions[i-1].Name)
 		}
-		err := r.check(d.Version, keys, names)
-		if err == nil && r.Market != nil && d.Constitution.Limits.OpenRegistration {
-			err = fmt.Errorf("market: it cannot be combined with open registration, because whoever registers many names would get many shares: set limits.open_registration to false, or leave market out")
-		}
-		if err != nil {
+		if err := r.check(d.Version, keys, names); err != nil {
 			return fmt.Errorf("federation document: region %q: %w", r.Name, err)
 		}
 	}

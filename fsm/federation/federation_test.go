@@ -123,7 +123,6 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 		{"nonce window too short", change(func(d *federation.Document) { d.Constitution.Thresholds.NonceWindowMillis = 240_000 }), "nonce_window_ms"},
 		{"format 2 without a market", strings.Replace(good, `"format":1`, `"format":2`, 1), "has format 1, not 2"},
 		{"market of format 1", strings.Replace(change(testfed.Market), `"format":2`, `"format":1`, 1), "has format 2, not 1"},
-		{"market and open registration", change(func(d *federation.Document) { testfed.Market(d); testfed.Open(d) }), "limits.open_registration"},
 		{"market without credits", change(func(d *federation.Document) { testfed.Market(d); d.Regions[1].Market.Supply = 0 }), `region "b": market: supply_micro is 0`},
 		{"market with more credits than a JSON number can hold", change(func(d *federation.Document) { testfed.Market(d); d.Regions[0].Market.Supply = 1<<53 + 1 }), "supply_micro"},
 		{"market of nothing", change(func(d *federation.Document) { d.Regions[0].Market = &market.Rules{Supply: market.Credit} }), "resources is empty"},

@@ -128,15 +128,15 @@ func (i Issue) apply(s *step, by Actor) error {
 	if err != nil {
 		return err
 	}
-	if s.head.Issued[i.Resource]+i.Quantity > s.m.rules.Capacity[i.Resource] {
-		return refuse(ReasonSoldOut)
+	if free := s.m.rules.Capacity[i.Resource] - s.head.Issued[i.Resource]; i.Quantity > free {
+		return beyond(ReasonSoldOut, i.Quantity, max(free, 0))
 	}
 	if s.head.Licences >= LicencesTotalMax {
 		return refuse(ReasonLicencesTotalMax)
 	}
 	cost := s.m.rules.UnitPrice[i.Resource] * i.Quantity
 	if cost > a.holder.Balance {
-		return refuse(ReasonBalance)
+		return beyond(ReasonBalance, cost, a.holder.Balance)
 	}
 	a.holder.Balance -= cost
 	s.head.Treasury += cost
@@ -217,9 +217,9 @@ func (b Buy) apply(s *step, by Actor) error {
 	case at < 0:
 		return refuse(ReasonLicenceUnknown)
 	case l.Price > b.Limit:
-		return refuse(ReasonPriceRose)
+		return beyond(ReasonPriceRose, l.Price, max(b.Limit, 0))
 	case l.Price > buyer.holder.Balance:
-		return refuse(ReasonBalance)
+		return beyond(ReasonBalance, l.Price, buyer.holder.Balance)
 	}
 	buyer.holder.Balance -= l.Price
 	seller.holder.Balance += l.Price
@@ -252,7 +252,7 @@ func (p Pay) apply(s *step, by Actor) error {
 		return refuse(ReasonOwnAccount)
 	}
 	if p.Amount > payer.holder.Balance {
-		return refuse(ReasonBalance)
+		return beyond(ReasonBalance, p.Amount, payer.holder.Balance)
 	}
 	if err := s.credit(p.To, p.Amount); err != nil {
 		return err
@@ -263,7 +263,7 @@ func (p Pay) apply(s *step, by Actor) error {
 
 func (g Grant) apply(s *step, _ Actor) error {
 	if g.Amount > s.head.Treasury {
-		return refuse(ReasonTreasury)
+		return beyond(ReasonTreasury, g.Amount, s.head.Treasury)
 	}
 	if err := s.credit(g.To, g.Amount); err != nil {
 		return err

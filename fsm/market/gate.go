@@ -47,9 +47,9 @@ func (s *step) admit(gainer *account, before baseline, emptied bool) error {
 	case after.holders > HoldersMax:
 		return refuse(ReasonHoldersMax)
 	case after.belowFloor(value):
-		return refuse(ReasonFloor)
+		return beyond(ReasonFloor, value, after.floorFor(value))
 	case counted.Compare(before.gini) > 0 && counted.Exceeds(GiniLimitPercent) && mean.aboveMean(value):
-		return refuse(ReasonGini)
+		return beyond(ReasonGini, counted.Millionths(), GiniLimitPercent*10_000)
 	}
 	return nil
 }

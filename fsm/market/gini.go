@@ -102,3 +102,9 @@ func (g Gini) aboveMean(value int64) bool {
 func (g Gini) belowFloor(value int64) bool {
 	return product(unsigned(value), unsigned(g.holders)*FloorDivisor).compare(uint128{lo: unsigned(g.total)}) < 0
 }
+
+// floorFor returns the lowest value that the holder of a value could declare instead. A higher value also raises the mean.
+func (g Gini) floorFor(value int64) int64 {
+	divisor := g.holders*FloorDivisor - 1
+	return (g.total - value + divisor - 1) / divisor
+}

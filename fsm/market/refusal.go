@@ -44,7 +44,7 @@ var refusals = map[Reason]struct {
 	sentence string
 }{
 	ReasonIhsan:            {pci.RejectIhsanBelowMin, fmt.Sprintf("This action needs an ihsan_score of at least %v.", IhsanMin)},
-	ReasonGini:             {pci.RejectADLGiniExceeded, "The Gini coefficient of declared values would rise above its limit, and you would be above the mean; declare less, or wait until others hold more."},
+	ReasonGini:             {pci.RejectADLGiniExceeded, "Your declared value would be above the mean and add too much inequality; declare less, or wait until others hold more."},
 	ReasonConservation:     {pci.RejectADLConservation, "Credits would be created or destroyed; this is a fault of the node, so tell an operator."},
 	ReasonBalance:          {pci.RejectADLNegativeHolding, "The account does not hold enough credits after tax; pay less, or get credits first."},
 	ReasonTreasury:         {pci.RejectADLNegativeHolding, "The treasury does not hold that much; grant less."},
@@ -73,11 +73,37 @@ func (r Reason) Code() pci.Code { return cmp.Or(refusals[r].code, pci.RejectInte
 // Sentence explains the reason and says what to do. It is empty for an unknown reason.
 func (r Reason) Sentence() string { return refusals[r].sentence }
 
+// Comparison returns a sentence with the value and the limit of a [RefusedError]. Both are micro-credits, except for units in
+// [ReasonSoldOut] and millionths in [ReasonGini].
+func (r Reason) Comparison(value, limit int64) string {
+	v, l := FormatCredits(value), FormatCredits(limit)
+	switch r {
+	case ReasonGini:
+		return fmt.Sprintf("The Gini coefficient would be %s, and the limit is %s.", v, l)
+	case ReasonSoldOut:
+		return fmt.Sprintf("You asked for %d units, and %d are free.", value, limit)
+	case ReasonFloor:
+		return fmt.Sprintf("You would declare %s credits in all, and the minimum is %s.", v, l)
+	case ReasonPriceRose:
+		return fmt.Sprintf("The licence costs %s credits, and your limit is %s.", v, l)
+	default:
+		return fmt.Sprintf("This needs %s credits, and there are %s.", v, l)
+	}
+}
+
 // RefusedError is the error of a step that the market refuses. The step has changed nothing.
-type RefusedError struct{ Reason Reason }
+type RefusedError struct {
+	Reason Reason
+	// Value and Limit are set if an amount was beyond a limit that depends on the market's state. [Reason.Comparison] gives their units.
+	Value, Limit int64
+}
 
 func (r *RefusedError) Error() string {
 	return fmt.Sprintf("market: %v: %s", r.Reason.Code(), r.Reason)
 }
 
 func refuse(r Reason) error { return &RefusedError{Reason: r} }
+
+func beyond(r Reason, value, limit int64) error {
+	return &RefusedError{Reason: r, Value: value, Limit: limit}
+}

@@ -117,6 +117,12 @@ type Unlicensed struct {
 	Held     int64           `json:"held"`  // units
 }
 
+// Beyond is an amount that the market refused, and its limit. [market.Reason.Comparison] gives their units.
+type Beyond struct {
+	Value int64 `json:"value"`
+	Limit int64 `json:"limit"`
+}
+
 // Epoch is a settlement of a market, for one epoch or for several that have ended. An epoch is an hour of log time.
 // Amounts are in micro-credits. Gini coefficients are in millionths, rounded down.
 type Epoch struct {

@@ -24,6 +24,10 @@ const (
 // one.
 func (p *Proof) Members(m *pci.Members) {
 	pci.Nullable(m, "agent", &p.Agent, (*Standing).members)
+	pci.Optional(m, "beyond", &p.Beyond, func(b *Beyond, m *pci.Members) {
+		m.Int("limit", &b.Limit)
+		m.Int("value", &b.Value)
+	})
 	pci.Nullable(m, "budget", &p.Budget, (*Budget).members)
 	code := int64(p.Code)
 	if m.Int("code", &code); code < 0 || code > 104 {

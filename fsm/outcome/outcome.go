@@ -92,6 +92,7 @@ type Details struct {
 
 	Market     *Trade      `json:"market,omitempty" cbor:"22,keyasint,omitempty"`     // result of a market action
 	Unlicensed *Unlicensed `json:"unlicensed,omitempty" cbor:"23,keyasint,omitempty"` // the licences that were missing
+	Beyond     *Beyond     `json:"beyond,omitempty" cbor:"27,keyasint,omitempty"`     // the amount that the market refused
 }
 
 // Proof is the outcome of a proof, as the ledger records it.
