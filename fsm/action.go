@@ -67,6 +67,7 @@ type action struct {
 	adopt    adoption
 	cosigned *federation.Cosigners // signatures of further operators; nil if there are none
 	erase    Erasure
+	member   membership
 	trade    market.Action // nil for other actions
 	needs    resource      // that a transition uses
 }
@@ -92,7 +93,7 @@ func (a *action) changesRegion() bool { return ChangesRegion(a.name, a.voter.op)
 // NeedsOperator reports whether only an operator of the region may send an action.
 func NeedsOperator(action string) bool {
 	switch action {
-	case ActionAgentRegister, ActionAgentRevoke, ActionTextErase, ActionRegionVoter, ActionFederationAdopt, ActionFederationApprove, ActionRegionRecover:
+	case ActionAgentRegister, ActionAgentRevoke, ActionTextErase, ActionMemberInvite, ActionRegionVoter, ActionFederationAdopt, ActionFederationApprove, ActionRegionRecover:
 		return true
 	}
 	return false
@@ -118,6 +119,10 @@ func (a *action) read(env *pci.Envelope, region string, hasMarket bool) error {
 		freeText(o, "reason")
 	case ActionTextErase:
 		a.readErase(o)
+	case ActionMemberInvite:
+		a.readInvite(o)
+	case ActionMemberJoin:
+		a.readJoin(o)
 	case ActionApprovalGrant:
 		a.anyone = true
 		a.readGrant(o)
@@ -174,6 +179,10 @@ func (m *Machine) applyAction(j *judgement) error {
 		return m.revokeAgent(act.revoke, j.at.log)
 	case ActionTextErase:
 		return m.eraseTexts(j)
+	case ActionMemberInvite:
+		return m.inviteMember(j)
+	case ActionMemberJoin:
+		return m.joinMember(j)
 	case ActionApprovalGrant:
 		return m.grantApproval(j)
 	case ActionRegionVoter:

@@ -21,7 +21,7 @@ type judgement struct {
 	at      moment
 	unseen  bool              // neither the proof nor its nonce is in the ledger, see [Machine.unseen]
 	change  *change           // what the proof changes in a session; nil if nothing
-	conduct *conduct          // of the agent; nil for an operator
+	conduct *conduct          // of the agent; nil for other senders
 	limited *outcome.Standing // of the agent, if its breaker or its quota refused the proof
 	out     outcome.Proof
 }
@@ -125,10 +125,10 @@ func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 	}
 }
 
-// onRecord reports whether the state has a record of the sender's conduct. It has none of operators, nor of an unknown
-// agent whose first proof was refused.
+// onRecord reports whether the state has a record of the sender's conduct. It has none of operators and tokens, nor of an
+// unknown agent whose first proof was refused.
 func (j *judgement) onRecord() bool {
-	return !j.sender.operator && (!j.sender.newcomer || j.out.Code == pci.Success)
+	return j.sender.isAgent() && (!j.sender.newcomer || j.out.Code == pci.Success)
 }
 
 // recordConduct adds the outcome to the agent's conduct, and the agent's new standing to the outcome.
@@ -196,8 +196,11 @@ func (m *Machine) reportVoters(act *action, res *Result) {
 type sender struct {
 	operator bool
 	agent    Agent
-	newcomer bool // not registered yet, and registration is open
+	newcomer bool   // not registered yet, and registration is open
+	token    *Token // set if a join token has signed
 }
+
+func (s *sender) isAgent() bool { return !s.operator && s.token == nil }
 
 // admit runs the gates whose refusals make no entry: the form of the data, the sender, TIMESTAMP and REPLAY.
 func (m *Machine) admit(j *judgement) (err error) {
@@ -208,7 +211,7 @@ func (m *Machine) admit(j *judgement) (err error) {
 	if err := j.act.read(env, m.cfg.Region, m.region.Market != nil); err != nil {
 		return err
 	}
-	if j.sender, err = m.findSender(env, j.act); err != nil {
+	if j.sender, err = m.findSender(j); err != nil {
 		if m.region.IsRecoveryKey(env.Sender.PublicKey) {
 			return pci.Rejectf(pci.RejectRoleViolation, "the recovery key of region %q signs only changes of its document and its voters", m.cfg.Region)
 		}
@@ -223,7 +226,7 @@ func (m *Machine) admit(j *judgement) (err error) {
 	if err := m.checkReplay(j); err != nil {
 		return err
 	}
-	if j.sender.operator {
+	if !j.sender.isAgent() {
 		return nil
 	}
 	j.conduct, err = m.conductOf(j.sender.agent.ID)
@@ -231,8 +234,11 @@ func (m *Machine) admit(j *judgement) (err error) {
 }
 
 // findSender returns who signed a proof, or refuses an unknown or revoked signer.
-func (m *Machine) findSender(env *pci.Envelope, act *action) (sender, error) {
-	key := env.Sender.PublicKey
+func (m *Machine) findSender(j *judgement) (sender, error) {
+	env, act, key := j.env, j.act, j.env.Sender.PublicKey
+	if act.name == ActionMemberJoin {
+		return m.findToken(j)
+	}
 	if m.region.IsOperator(key) || act.changesRegion() && m.region.IsRecoveryKey(key) {
 		return sender{operator: true}, nil
 	}
@@ -281,7 +287,7 @@ func (m *Machine) judge(j *judgement) error {
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonOperatorsOnly}
 	case !act.operator && !act.anyone && from.operator:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentsOnly}
-	case !from.operator && from.agent.Type != env.Sender.AgentType:
+	case from.isAgent() && from.agent.Type != env.Sender.AgentType:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentType}
 	}
 	if act.changesRegion() {

@@ -47,6 +47,9 @@ const (
 	reasonUnlicensed     = "unlicensed"
 	reasonSelfRegistered = "self-registered"
 
+	reasonTokenExists     = "token-exists"
+	reasonDocumentDiffers = "document-differs"
+
 	reasonApprovalNeeded  = "approval-needed"
 	reasonApprovalUnknown = "approval-unknown"
 	reasonApprovalExpired = "approval-expired"
@@ -80,6 +83,8 @@ var sentences = map[string]string{
 	reasonVoterIDSpent:           "The node has been a voter before and may have voted; make a new node key, since an old one never votes again.",
 	reasonVotersFull:             fmt.Sprintf("A region has at most %d voters; remove one first, or replace one.", votersMax),
 	reasonLastVoter:              "The last voter cannot be removed; add another first.",
+	reasonTokenExists:            "The region knows this join token already; make a new one with `bizra federation invite`.",
+	reasonDocumentDiffers:        "data.digest is not the digest of the federation document in force; `bizra status` shows it.",
 	reasonEffects:                "A step into computing must say in data.effects what it does, unless its operation_type is read; an empty list means that it does nothing. docs/governance.md has the vocabulary.",
 	reasonIntentDigest:           "The constitution compares the words of data.intent with data.operation (composite.fidelity is words), but the intent is only a digest; send it as plain text.",
 	reasonApprovalNeeded:         "An operator, or an approver of the agent's owner, can approve the call with approval.grant; then repeat the call with its id in data.approval.",

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -28,6 +30,7 @@ import (
 	"github.com/bizra/bizra/internal/filelimit"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
 )
 
 // Config configures a node. Everything else is in its home.
@@ -41,6 +44,10 @@ type Config struct {
 	Join     []string    // multiaddrs with /p2p/ID of nodes of the federation
 	Pin      *[32]byte   // required digest of the federation document
 	Version  string      // program version
+
+	// OpenMembership is the key of an operator of the region. With it, the node invites every node of this machine that asks. A member
+	// reads every entry, so this is only for trying things out, and the node must be [Config.OnLoopback]. Nil: a new member needs a token.
+	OpenMembership pci.Signer
 
 	// Activity is the file of the index of agents' calls, which the HTTP API searches. "" disables it.
 	Activity string
@@ -80,7 +87,17 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+// OnLoopback reports whether the node listens only on loopback, and tells nobody of another address.
+func (c Config) OnLoopback() bool {
+	name, _, _ := net.SplitHostPort(c.HTTP)
+	local := c.HTTP == "" || strings.HasPrefix(c.HTTP, "unix://") || name == "localhost" || net.ParseIP(name).IsLoopback()
+	return local && !c.PortMap && p2p.OnLoopback(c.Listen) && p2p.OnLoopback(c.Announce)
+}
+
 func (c Config) validate() error {
+	if c.OpenMembership != nil && !c.OnLoopback() {
+		return errors.New("node: with OpenMembership, the node must listen only on loopback")
+	}
 	if c.Home == "" {
 		return errors.New("node: Home is missing")
 	}

@@ -35,6 +35,7 @@ import (
 	"github.com/bizra/bizra/internal/closers"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/trace"
+	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/status"
 	"github.com/bizra/bizra/p2p"
@@ -54,6 +55,8 @@ type Node struct {
 	access    *p2p.Access
 	strangers *p2p.StrangerLimiter
 	peers     *p2p.PeerManager
+	inviter   *enroll.Inviter
+	running   atomic.Bool // Start has made all parts
 	state     *state
 	feed      *follow.Feed
 	queue     *submit.Queue
@@ -141,12 +144,14 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 			return n, fmt.Errorf("start node %s: %w", h.Identity.Name, home.WithAdvice(h.Dir, err))
 		}
 	}
+	n.running.Store(true)
 	return n, nil
 }
 
 func (n *Node) startHost() (err error) {
+	n.inviter = &enroll.Inviter{Node: n, Region: n.home.Identity.Region, Open: n.cfg.OpenMembership, Log: n.log}
 	n.access = p2p.NewAccess(p2p.AccessConfig{Region: n.home.Identity.Region, Raft: n.roster.RaftPeers, Client: n.roster.IsClient,
-		Foreign: n.foreignVoters, Directory: n.cfg.Memo.Directory, Credential: n.cfg.Memo.Credential, Logger: n.log})
+		Foreign: n.foreignVoters, InLedger: n.inviter.InLedger, Directory: n.cfg.Memo.Directory, Credential: n.cfg.Memo.Credential, Logger: n.log})
 	n.host, err = n.cfg.Env.NewHost(p2p.Config{Key: n.home.NodeKey, Listen: n.cfg.Listen, Announce: n.cfg.Announce, PortMap: n.cfg.PortMap,
 		Version: n.cfg.Version})
 	if err != nil {
@@ -186,12 +191,20 @@ func (n *Node) loadDocument(ctx context.Context) error {
 
 func (n *Node) startPeerManager() (err error) {
 	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{BookPath: n.cfg.Env.BookPath(n.home), Bootstrap: n.cfg.Join, Invitation: n.home.Invitation,
-		Standby: n.isStandby, Logger: n.log})
+		Inviter: n.invite, Standby: n.isStandby, Logger: n.log})
 	if err != nil {
 		return err
 	}
 	n.closers.Add(n.peers.Close)
 	return nil
+}
+
+// invite implements [p2p.Inviter]. The peer manager starts before the parts that the inviter needs.
+func (n *Node) invite(ctx context.Context, from p2p.Applicant) (p2p.Invitation, error) {
+	if !n.running.Load() {
+		return p2p.Invitation{}, errors.New("the node is starting")
+	}
+	return n.inviter.Invite(ctx, from)
 }
 
 func (n *Node) startStatus() error {

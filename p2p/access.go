@@ -65,7 +65,7 @@ func Rules() []Rule {
 		{ProtocolSubmit, []Role{Client, Member, Voter}, "registered agents submit proofs to any node of their region, and it forwards them to the leader"},
 		{ProtocolHTTP, []Role{Client, Member, Voter}, "registered agents read their sessions over an encrypted connection, identified by their key"},
 		{ProtocolEntries, []Role{Foreign, Member, Voter}, "members copy the region's ledger; voters of other regions copy and re-execute it"},
-		{ProtocolJoin, Roles(), "a new node needs the federation document; strangers get only that, at a low rate"},
+		{ProtocolJoin, Roles(), "a new node needs the federation document, and may ask for an invitation; strangers get only that, at a low rate"},
 		{ProtocolStatus, region, "the nodes of a region compare clocks, progress and seals"},
 		{ProtocolRead, region, "a node asks the leader which log index a linearizable read needs"},
 		{ProtocolCertificates, region, "a member fetches certificates that gossip did not deliver"},
@@ -105,6 +105,8 @@ type AccessConfig struct {
 	// Foreign returns the voters of other regions according to this node's copies of their ledgers. They count in addition to those in the
 	// document, which may be older. It is called as often as Raft, and its result must not change. Nil: none.
 	Foreign func() map[peer.ID]ForeignVoter
+	// InLedger reports whether the region's ledger confirms an invitation that names a join token. Nil: it confirms none.
+	InLedger func(inv Invitation) bool
 	// Directory is [NewDirectory], or a version that shares directories between nodes in one process.
 	Directory func(d *federation.Document) *Directory
 	// Credential is [NewCredential], or a version that shares credentials between nodes in one process.
@@ -122,6 +124,9 @@ func (c AccessConfig) withDefaults() AccessConfig {
 	}
 	if c.Foreign == nil {
 		c.Foreign = func() map[peer.ID]ForeignVoter { return nil }
+	}
+	if c.InLedger == nil {
+		c.InLedger = func(Invitation) bool { return false }
 	}
 	if c.Directory == nil {
 		c.Directory = NewDirectory

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/fxamacker/cbor/v2"
 	"github.com/libp2p/go-libp2p/core/host"
@@ -123,9 +124,19 @@ func exchange(ctx context.Context, s network.Stream, responseBytesMax int, reque
 		return err
 	}
 	if answer.Code != "" {
-		return &Fault{Code: truncate(answer.Code, faultCodeBytesMax), Detail: truncate(answer.Detail, faultDetailBytesMax)}
+		return &Fault{Code: printable(truncate(answer.Code, faultCodeBytesMax)), Detail: printable(truncate(answer.Detail, faultDetailBytesMax))}
 	}
 	return Unmarshal(answer.Body, response)
+}
+
+// printable replaces the characters with which a peer could control the terminal that shows its text.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return ' '
+	}, text)
 }
 
 // messageBytesMax limits requests on the sending side. The server has its own, lower limit.

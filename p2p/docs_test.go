@@ -59,6 +59,8 @@ func limitsTable() string {
 		{"strangers whose streams may wait for their admission", awaitedMax},
 		{"`join` requests from one peer", fmt.Sprintf("%g a second, %d at once", join.PerPeerPerSecond, join.PerPeerBurst)},
 		{"`join` requests from all strangers together", fmt.Sprintf("%g a second, %d at once", join.StrangerPerSec, join.StrangerBurst)},
+		{"requests for an invitation from all peers together", fmt.Sprintf("%d a second, %d at once", applicationsPerSec, applicationsBurst)},
+		{"one `join` request", fmt.Sprintf("%d KiB", JoinRequestBytesMax>>10)},
 		{"federation document", fmt.Sprintf("%d KiB", federation.DocumentBytesMax>>10)},
 		{"peers in one `join` response", fmt.Sprintf("%d, %d KiB", JoinPeersMax, JoinPeersBytesMax>>10)},
 		{"an invitation", fmt.Sprintf("%d bytes", InvitationBytesMax)},

@@ -42,6 +42,9 @@ var (
 
 // Invitation is an operator's signed statement that a node belongs to the operator's region until it expires. It is for nodes that the
 // federation document doesn't list. The node shows it to each peer. It is useless without the node's key, so it need not be kept secret.
+//
+// If the node has used a join token, the invitation names the token and has no signature. The operator's signature is then in the ledger,
+// and only [Access.Admit] can tell whether the invitation is genuine.
 type Invitation struct {
 	Federation    string         // the document's name
 	Region        string         // the inviting region
@@ -50,7 +53,11 @@ type Invitation struct {
 	ExpiresMillis int64          // Unix time from which it is invalid
 	Operator      federation.Key // the signer
 	Signature     [64]byte       // Ed25519 over BLAKE3-256("bizra-invitation-v1:" ‖ canonical JSON without signature)
+	Token         federation.Key // public key of the join token; zero if the invitation is signed
 }
+
+// HasToken reports whether the ledger confirms the invitation, instead of a signature.
+func (inv *Invitation) HasToken() bool { return inv.Token != federation.Key{} }
 
 // SignInvitation returns the invitation with the operator and the signature set.
 func SignInvitation(inv Invitation, operator pci.Signer) (Invitation, error) {
@@ -76,7 +83,11 @@ func (inv *Invitation) members(m *pci.Members, signed bool) {
 	m.Hex("operator", inv.Operator[:])
 	m.Text("region", &inv.Region, invitationNameMax)
 	m.Text("role", &inv.Role, invitationNameMax)
-	if signed {
+	if inv.HasToken() || m.Has("token") {
+		if m.Hex("token", inv.Token[:]); !inv.HasToken() {
+			m.Fault("token must not be zero")
+		}
+	} else if signed {
 		m.Hex("signature", inv.Signature[:])
 	}
 	version := int64(invitationVersion)
@@ -126,7 +137,7 @@ func ParseInvitation(text []byte) (Invitation, error) {
 	return inv, nil
 }
 
-// Verify checks the federation, the region, the operator, the signature and the time.
+// Verify checks the federation, the region, the operator, the signature and the time. It does not look for a token in the ledger.
 func (inv *Invitation) Verify(d *federation.Document, now time.Time) error {
 	return cmp.Or(inv.check(), inv.checkDocument(d), inv.checkTime(now), inv.checkSignature())
 }
@@ -141,7 +152,7 @@ func (inv *Invitation) checkTime(now time.Time) error {
 
 func (inv *Invitation) checkSignature() error {
 	digest := inv.digest()
-	if !ed25519.Verify(inv.Operator[:], digest[:], inv.Signature[:]) {
+	if !inv.HasToken() && !ed25519.Verify(inv.Operator[:], digest[:], inv.Signature[:]) {
 		return fmt.Errorf("%w: the signature of operator %v is wrong", ErrInvitation, inv.Operator)
 	}
 	return nil
@@ -164,8 +175,8 @@ func (inv *Invitation) checkDocument(d *federation.Document) error {
 	return nil
 }
 
-// Credential is an invitation that was verified against a document, except for its expiry time. It is immutable, so nodes in one process
-// can share it.
+// Credential is an invitation that was verified against a document, except for its expiry time and its token. It is immutable, so nodes in one
+// process can share it.
 type Credential struct {
 	Invitation Invitation
 	peer       peer.ID
@@ -211,6 +222,8 @@ func (a *Access) Admit(p peer.ID, text []byte) (*Credential, error) {
 		return nil, fmt.Errorf("%w: it is for region %q, and this node belongs to %q", ErrInvitation, c.Invitation.Region, a.cfg.Region)
 	case c.peer != p:
 		return nil, fmt.Errorf("%w: it names node %v, and the peer is %v", ErrInvitation, c.Invitation.Node, p)
+	case c.Invitation.HasToken() && !a.cfg.InLedger(c.Invitation):
+		return nil, fmt.Errorf("%w: this node's ledger does not show that the node has used the token", ErrInvitation)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -153,6 +153,8 @@ func FuzzParseInvitation(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(inv.Canonical())
+	inv.Token = inv.Node
+	f.Add(inv.Canonical())
 	f.Add([]byte(`{"v":1,"node":"","operator":""}`))
 	f.Add([]byte(`{`))
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -16,6 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
+	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/internal/periodic"
 )
@@ -41,6 +42,7 @@ type PeerManagerConfig struct {
 	BookPath   string      // file of the address book; "" keeps it in memory
 	Bootstrap  []string    // addresses with /p2p/ID to stay connected to, whatever their role, such as those of --join
 	Invitation []byte      // shown to every peer, if the federation document does not list this node
+	Inviter    Inviter     // answers nodes that ask for an invitation; nil refuses them
 	Standby    func() bool // reports whether another voter of this region connects to all other regions, so this one needs few; nil: never. Called often
 	Logger     *slog.Logger
 
@@ -130,7 +132,8 @@ func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager
 		k.cancel()
 		return nil, fmt.Errorf("bootstrap addresses: %w", err)
 	}
-	join := &joinServer{host: h, access: a, book: k.book, onNewAddress: k.onNewAddress}
+	join := &joinServer{host: h, access: a, book: k.book, onNewAddress: k.onNewAddress,
+		inviter: cfg.Inviter, applications: rate.NewLimiter(applicationsPerSec, applicationsBurst)}
 	k.server = Serve(h, a, ProtocolJoin, join.limits(), join.handle)
 	k.notify = &network.NotifyBundle{
 		ConnectedF:    func(network.Network, network.Conn) { k.wake() },

@@ -155,7 +155,7 @@ func (srv *Server) serve(s network.Stream, handle func(context.Context, peer.ID,
 // enter checks access and limits. If one fails, it resets the stream and returns ok = false.
 func (srv *Server) enter(s network.Stream) (ctx context.Context, done func(), ok bool) {
 	from := s.Conn().RemotePeer()
-	if srv.limits.AdmitWithin > 0 && srv.access.Role(from) == Stranger {
+	if srv.limits.AdmitWithin > 0 && srv.access.Role(from) <= Client { // with open registration, every stranger is a client
 		srv.awaitAdmission(from)
 	}
 	if err := srv.access.Allow(from, srv.proto); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
 )
@@ -173,6 +174,6 @@ func makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
 	if err != nil {
 		return err
 	}
-	_, err = inviteNew(d, operator, home, filepath.Base(home), invitationValid)
+	_, err = inviteNew(d, operator, home, filepath.Base(home), enroll.MembershipDefault)
 	return err
 }

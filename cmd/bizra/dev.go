@@ -111,6 +111,11 @@ func startDev(cmd *cobra.Command, dir string, doc *federation.Document, log *slo
 			cfg := node.Config{Home: own, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: net.JoinHostPort(host, strconv.Itoa(port)),
 				Version: programVersion(), Activity: filepath.Join(own, home.FileActivity), Log: log}
 			cfg.API.OpenEntries = true // these nodes are only for trying things out
+			if cfg.OnLoopback() {
+				if cfg.OpenMembership, err = openKeyFile(filepath.Join(dir, dirOperators, r.Name+".key")); err != nil {
+					return nodes, err
+				}
+			}
 			if len(nodes) > 0 {
 				cfg.Join = nodes[0].Addresses()
 			}

@@ -197,7 +197,7 @@ func timeSyncs(dir string) (median time.Duration, err error) {
 func (c *nodeCheck) ports(cfg *node.Config) {
 	listen := cfg.Listen
 	if len(listen) == 0 {
-		listen = listenDefault()
+		listen = listenDefault(portDefault)
 	}
 	h, err := p2p.NewHost(p2p.Config{Key: newKey(), Listen: listen})
 	if err == nil {

@@ -8,32 +8,35 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
 
-const invitationValid = 365 * 24 * time.Hour
-
 func newFederationInviteCommand() *cobra.Command {
-	c := &cobra.Command{Use: "invite --federation FILE --operator-key FILE (--out DIR | --node-key KEY)",
+	c := &cobra.Command{Use: "invite --operator-key FILE",
 		Short: "Invite a node to a region as a member", Args: takes(),
-		Long: `invite creates an invitation, which an operator signs. With it, a node can join the operator's region as a member. A member follows
-the ledger, answers reads and forwards proofs, but does not vote.
+		Long: `invite prints one line to paste on a new machine. The line makes that machine a member of the region of --node. A member follows
+the whole ledger, answers reads and forwards proofs, but does not vote. The line has a token, which one node can use within an hour,
+and the digest of the federation document. Keep it secret until it is used.
 
-With --out, invite also creates a key and a home for the new member. With --node-key, it only prints an invitation for a node that
-has a key already. Save it as invitation.json in the home of that node.`,
-		Example: `  bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --name eu-reader --out eu-reader
+Two other ways need --federation, and no running node. With --out, invite creates a key and a home for the new member. With
+--node-key, it prints an invitation for a node that has a key already. Save it as invitation.json in the home of that node.`,
+		Example: `  bizra federation invite --operator-key demo/operators/eu.key
+  bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --name eu-reader --out eu-reader
   bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --node-key 12D3KooW… > invitation.json`,
 		RunE: runInvite}
-	neededFlag(c, "federation", "the federation document", "name the federation document")
-	c.Flags().String("operator-key", "", "key file of an operator of the region")
+	addOperatorFlags(c)
+	c.Flags().String("address", "", "multiaddr with /p2p/ID at which the new machine reaches the region (default: the first one of --node)")
+	c.Flags().String("federation", "", "the federation document; without --out and --node-key, the node must have the same")
 	c.Flags().String("out", "", "home to create for the new member; it must not exist")
 	c.Flags().String("node-key", "", "peer ID or public key of a node that has a key already")
-	c.Flags().String("name", "", "the new member's name (default: the name of the folder)")
-	restrict(c, "valid", c.Flags().Duration("valid", invitationValid, "how long the invitation is valid"), "it must be above 0", atLeast[time.Duration](1))
+	c.Flags().String("name", "", "the new member's name, with --out (default: the name of the folder)")
+	restrict(c, "valid", c.Flags().Duration("valid", enroll.MembershipDefault, "how long the node may be a member"), "it must be above 0", atLeast[time.Duration](1))
 	return c
 }
 
@@ -43,11 +46,18 @@ func runInvite(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	out, given := textFlag(cmd, "out"), textFlag(cmd, "node-key")
-	if (out == "") == (given == "") {
+	if out == "" && given == "" {
+		return inviteWithToken(cmd, operator)
+	}
+	if out != "" && given != "" {
 		return usagef("give either --out, to create a home for a new member, or --node-key, for a node that has a key already")
 	}
 	valid := durationFlag(cmd, "valid")
-	d, err := readDocument(textFlag(cmd, "federation"))
+	path, err := need(cmd, "federation", "name the federation document")
+	if err != nil {
+		return err
+	}
+	d, err := readDocument(path)
 	if err != nil {
 		return err
 	}
@@ -72,6 +82,55 @@ func runInvite(cmd *cobra.Command, _ []string) error {
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s\n", inv.Canonical())
 	return err
+}
+
+// inviteWithToken announces a new join token in the ledger, and prints the command that uses it.
+func inviteWithToken(cmd *cobra.Command, operator pci.Signer) error {
+	if textFlag(cmd, "name") != "" {
+		return usagef("--name needs --out: a node that joins with a token names itself")
+	}
+	address := textFlag(cmd, "address")
+	if _, err := p2p.ParseAddress(address); address != "" && err != nil {
+		return usagef("--address: %w", err)
+	}
+	c, err := dialChecked(cmd)
+	if err != nil {
+		return err
+	}
+	s, err := c.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+	if address == "" && len(s.Addresses) == 0 {
+		return fmt.Errorf("node %s does not listen for other nodes: name another node of the region with --node", s.Node)
+	} else if address == "" {
+		address = s.Addresses[0]
+	}
+	d, _, err := documentInForce(cmd, c)
+	if err != nil {
+		return err
+	}
+	digest := fmt.Sprintf("%x", d.Digest())
+	if path := textFlag(cmd, "federation"); path != "" {
+		if own, err := readDocument(path); err != nil {
+			return err
+		} else if own.Digest() != d.Digest() {
+			return fmt.Errorf("node %s has version %d of the document of %s, and %s is another one: name a node of that federation with --node, or the newest document", s.Node, d.Version, d.Name, path)
+		}
+	}
+	token, until := newKey(), time.Now().Add(durationFlag(cmd, "valid"))
+	data := map[string]any{"token": federation.Key(token.Public()).String(), "digest": digest, "until": until.UnixMilli()}
+	if _, err := operateAs(cmd.Context(), cmd, c, operator, fsm.ActionMemberInvite, data, nil); err != nil {
+		return err
+	}
+	line := fmt.Sprintf("bizra node --join %s --join-token %s --pin %s", words.Shell(address), enroll.FormatToken(token), digest)
+	if !asJSON(cmd) {
+		note(cmd, "Paste this on the new machine within an hour. It makes one node a member of region %s, until %s.", s.Region, until.Format(time.DateOnly))
+		if p2p.OnLoopback([]string{address}) {
+			note(cmd, "The address works only on the machine of node %s; --address names another one.", s.Node)
+		}
+	}
+	return showf(cmd, map[string]string{"command": line, "address": address, "token": enroll.FormatToken(token), "digest": digest, "region": s.Region}, "%s\n", line)
 }
 
 // inviteNew creates a key and a home for a new member.

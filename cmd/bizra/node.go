@@ -33,24 +33,31 @@ import (
 // Defaults and limits of flags.
 const (
 	httpDefault = "127.0.0.1:8420"
+	portDefault = "4420"
 	minFreeMax  = 1 << 30 // MiB
 )
 
-// listenDefault returns a node's default listen addresses: port 4420 of all IPv4 addresses and, if the machine
+// listenDefault returns a node's default listen addresses: a port of all IPv4 addresses and, if the machine
 // has IPv6, of all IPv6 addresses.
-func listenDefault() []string {
-	list := []string{"/ip4/0.0.0.0/tcp/4420", "/ip4/0.0.0.0/udp/4420/quic-v1"}
+func listenDefault(port string) []string {
+	list := []string{"/ip4/0.0.0.0/tcp/" + port, "/ip4/0.0.0.0/udp/" + port + "/quic-v1"}
 	if l, err := net.Listen("tcp6", "[::]:0"); err == nil {
 		_ = l.Close() // this only tested whether IPv6 works
-		list = append(list, "/ip6/::/tcp/4420", "/ip6/::/udp/4420/quic-v1")
+		list = append(list, "/ip6/::/tcp/"+port, "/ip6/::/udp/"+port+"/quic-v1")
 	}
 	return list
 }
 
 func newNodeCommand() *cobra.Command {
-	c := &cobra.Command{Use: "node --home DIR", Short: "Run a node", Args: takes(),
-		Long: `node runs the node whose home is DIR. "bizra federation new" creates the homes of voters, and "bizra federation invite" those of
-members. When the node listens, it prints one line:
+	c := &cobra.Command{Use: "node (--join MULTIADDR | --home DIR)", Short: "Run a node, or join a network as a new one", Args: takes(),
+		Long: `node runs a node.
+
+With --join alone, it joins the region of the node at that address as a member: it makes a home, chooses free ports, fetches the
+federation document, and follows the ledger. "bizra dev" admits every node of its machine. Other federations need the line that
+"bizra federation invite" prints. The home is in ~/.bizra/nodes unless you give --home. The same command resumes it. Without a
+token, it starts a second node if the first one runs.
+
+With --home, it runs the node of that home, such as a voter that "bizra federation new" has made. When the node listens, it prints:
 
   listening NAME MULTIADDR HTTP-URL
 
@@ -59,13 +66,14 @@ why. "bizra status" shows when its region is ready.
 
 A region begins once all its voters have started. Start the first voter without --join, and the others with --join and the address
 of the first one. Later starts need no --join.`,
-		Example: `  bizra node --home demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421
+		Example: `  bizra node --join /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…
+  bizra node --home demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421
   bizra node --home demo/eu-2 --listen /ip4/127.0.0.1/tcp/4422 --http 127.0.0.1:8422 \
       --join /ip4/127.0.0.1/tcp/4421/p2p/12D3KooW…`,
 		RunE: runNode}
 	c.Flags().SortFlags = false
 	c.Flags().String("config", "", "configuration file; the command line and the environment override it (\"bizra config example\")")
-	c.Flags().String("home", "", "the node's home")
+	c.Flags().String("home", "", "the node's home (default with --join: a folder in ~/.bizra/nodes)")
 	c.Flags().String("home-from", "", "folder to copy into the home if the home is empty, such as a mounted secret")
 	c.Flags().StringArray("listen", nil, "multiaddr to listen on, such as /ip4/10.0.0.7/tcp/4420; may be repeated (default: port 4420 on all addresses, TCP and QUIC)")
 	c.Flags().StringArray("announce", nil, "multiaddr to announce to others instead, for a node behind NAT; may be repeated")
@@ -75,6 +83,7 @@ of the first one. Later starts need no --join.`,
 	c.Flags().String("tls-key", "", "key of that certificate")
 	c.Flags().Bool("insecure-http", false, "serve other machines without TLS; only behind a proxy or in a private network")
 	c.Flags().StringArray("join", nil, "multiaddr with /p2p/ID of a node of the federation; may be repeated")
+	c.Flags().String("join-token", "", "token that makes this node a member (\"bizra federation invite\" prints it); it needs --join and --pin")
 	restrict(c, "min-free", c.Flags().Int64("min-free", 512, "minimum of free disk space in MiB; with less, the node accepts no proofs while it is the leader; 0: no limit"),
 		fmt.Sprintf("it must be from 0 to %d MiB", minFreeMax), between[int64](0, minFreeMax))
 	c.Flags().String("pin", "", "digest that the federation document must have (\"bizra federation show\" prints it)")
@@ -102,8 +111,8 @@ func addTuningFlags(c *cobra.Command) {
 }
 
 func nodeConfig(cmd *cobra.Command) (cfg node.Config, err error) {
-	if cfg.Home, err = need(cmd, "home", "name the node's home; `bizra federation new` creates it"); err != nil {
-		return cfg, err
+	if cfg.Home = textFlag(cmd, "home"); cfg.Home == "" && (len(listFlag(cmd, "join")) == 0 || textFlag(cmd, "home-from") != "") {
+		return cfg, usagef("--home is missing: name the node's home, or join a network as a new node with --join MULTIADDR")
 	}
 	if err := cmd.PreRunE(cmd, nil); err != nil { // the options may come from a file, so cobra has not checked them
 		return cfg, err
@@ -123,6 +132,9 @@ func nodeConfig(cmd *cobra.Command) (cfg node.Config, err error) {
 		if !pci.DecodeHex(cfg.Pin[:], pin) {
 			return cfg, usagef("--pin %q: a digest has 64 lower-case hexadecimal digits; `bizra federation show` prints it", pin)
 		}
+	}
+	if _, err := joinOf(cmd, &cfg); err != nil {
+		return cfg, err
 	}
 	if cfg.TLS, err = tlsOf(cmd, cfg.HTTP); err != nil {
 		return cfg, err
@@ -182,9 +194,6 @@ func runNode(cmd *cobra.Command, _ []string) (err error) {
 	if err != nil {
 		return err
 	}
-	if len(cfg.Listen) == 0 {
-		cfg.Listen = listenDefault()
-	}
 	var level slog.LevelVar
 	cfg.Log = newLogger(cmd, &level)
 	level.Set(logLevel(settled))
@@ -201,13 +210,18 @@ func runNode(cmd *cobra.Command, _ []string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, stop()) }()
-	n, err := node.Start(cmd.Context(), cfg)
+	n, enrolled, err := joinAndStart(cmd.Context(), settled, cfg, &level)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, n.Close()) }()
 	if err := announce(cmd, n); err != nil {
 		return err
+	}
+	if enrolled != "" {
+		if err := greetMember(cmd, n, enrolled); err != nil {
+			return err
+		}
 	}
 	return untilStopped(cmd, func() {
 		if err := reload(cmd, given, settled, &level, n, cfg.API.Access); err != nil {

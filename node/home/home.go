@@ -55,6 +55,8 @@ type Identity struct {
 	Name    string `json:"name"`
 	Region  string `json:"region"`
 	Role    string `json:"role"` // RoleVoter or RoleMember, when the home was created
+	// Enrolled is true if the node has made the home itself, with `bizra node --join`.
+	Enrolled bool `json:"enrolled,omitempty"`
 }
 
 // Roles of a home.
@@ -88,17 +90,24 @@ func Lock(dir string) (*Home, error) {
 	if err == nil {
 		err = CheckOwner(dir)
 	}
+	if err == nil {
+		err = h.takeLock()
+	}
 	if err != nil {
 		return nil, err
 	}
+	return h, nil
+}
+
+func (h *Home) takeLock() (err error) {
 	h.lock, err = vfs.Default.Lock(h.Path(fileLock))
 	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
-		return nil, fmt.Errorf("open home: %w", err)
+		return fmt.Errorf("open home: %w", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open home %s: %w (%w)", dir, ErrInUse, err)
+		return fmt.Errorf("open home %s: %w (%w)", h.Dir, ErrInUse, err)
 	}
-	return h, nil
+	return nil
 }
 
 // InUse reports whether a node runs with a home.
@@ -171,7 +180,7 @@ func Open(dir string) (*Home, error) {
 	}
 	b, err := readFile(h.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: %s has no %s; create one with `bizra federation new` (voters) or `bizra federation invite` (member)", ErrNoHome, dir, FileNode)
+		return nil, fmt.Errorf("%w: %s has no %s; name a node's home, or make one with `bizra node --join MULTIADDR`", ErrNoHome, dir, FileNode)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open home: %w", err)

@@ -18,7 +18,7 @@ func TestHomesThatAreRefused(t *testing.T) {
 		damage func(dir string) error
 		says   string
 	}{
-		"no home":                     {func(dir string) error { return os.Remove(filepath.Join(dir, FileNode)) }, "federation new"},
+		"no home":                     {func(dir string) error { return os.Remove(filepath.Join(dir, FileNode)) }, "bizra node --join"},
 		"newer home":                  {func(dir string) error { return write(dir, FileNode, `{"v":2}`) }, "use a newer bizra"},
 		"no node key":                 {func(dir string) error { return os.Remove(filepath.Join(dir, FileNodeKey)) }, FileNodeKey},
 		"key others can read":         {func(dir string) error { return os.Chmod(filepath.Join(dir, FileNodeKey), 0o644) }, "chmod 600"},

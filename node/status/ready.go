@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/consensus/link"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -32,7 +31,7 @@ func (rp *Reporter) NotReady() string {
 	case !open || !s.Following:
 		if err := rp.checkInvitation(); err != nil {
 			return "the region refuses this member: " + err.Error() +
-				". Ask an operator for a new invitation (`bizra federation invite --node-key`), save it as " + home.FileInvitation + " in the node's home and start the node again"
+				". Ask an operator to run `bizra federation invite`, and start the node again with the options that it prints, and --home " + rp.Home.Dir
 		}
 		return "this member does not follow a node of its region yet"
 	case rp.ledgerSize() == 0:
