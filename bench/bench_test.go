@@ -219,11 +219,42 @@ func TestSubmitAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.conn.Close()
-	if err := c.submit(t.Context(), "application/json", []byte("{}"), 1); err != nil || asked.Load() != 3 {
+	if _, err := c.submit(t.Context(), "application/json", []byte("{}")); err != nil || asked.Load() != 3 {
 		t.Errorf("%v after %d requests", err, asked.Load())
 	}
 	status = http.StatusForbidden
-	if err := c.submit(t.Context(), "application/json", []byte("{}"), 1); err == nil || asked.Load() != 4 {
+	if _, err := c.submit(t.Context(), "application/json", []byte("{}")); err == nil || asked.Load() != 4 {
 		t.Errorf("a refusal passes: %v after %d requests", err, asked.Load())
+	}
+}
+
+// TestOnlyGatedTransitionsCount checks that a request fails unless each of its proofs was accepted after FATE had judged it.
+func TestOnlyGatedTransitionsCount(t *testing.T) {
+	key, err := pci.GenerateKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const gated = `{"code":0,"state":"active","ntu":{},"fate":{"passed":true}}` + "\n"
+	for name, c := range map[string]struct{ second, want string }{
+		"gated":          {gated, ""},
+		"opened session": {`{"code":0,"state":"init"}`, "no transition that FATE has passed"},
+		"refused":        {`{"code":12,"message":"over budget","ntu":{},"fate":{"passed":true}}`, "over budget"},
+		"no budget":      {strings.Replace(gated, "active", "computing", 1), "got no budget"},
+		"no receipt":     {"", "receipt 2 of 2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, gated+c.second) }))
+			defer server.Close()
+			conn, err := connect(strings.TrimPrefix(server.URL, "http://"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.conn.Close()
+			ada := caller{&workload.Agent{Signer: client.Sender{Key: key}}, []*workload.Walk{{ID: "s1"}, {ID: "s2"}}}
+			err = ada.step(t.Context(), conn, client.MediaNDJSON)
+			if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
+				t.Errorf("error %v, want %q", err, c.want)
+			}
+		})
 	}
 }

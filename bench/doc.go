@@ -2,8 +2,11 @@
 // each of these is a process. The systems take turns, so other work on the machine slows both down. Tessera (one process)
 // and CometBFT (four validators) can take part too.
 //
+// The region has the default constitution and gets session transitions. A run fails unless each counted proof was accepted
+// after FATE had judged it. The clients run on the same machine, and the region's clients sign while the time is measured.
+//
 // Every system syncs each write before it acknowledges it. After each round, every server must have exactly the acknowledged
-// operations. The clients run on the same machine. Agents sign their proofs before the time is measured.
+// operations.
 //
 // The systems do different work and make different promises; the report describes them. This is a separate module, so that
 // bizra does not depend on the other systems.

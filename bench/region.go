@@ -1,24 +1,16 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/bizra/bizra/client"
-	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/internal/workload"
 	"github.com/bizra/bizra/pci"
@@ -132,6 +124,9 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 	if err != nil {
 		return err
 	}
+	if law, err := constitution.Default(); err != nil || law.PolicyHash() != policy.PolicyHash {
+		return errors.Join(errors.New("the region has another constitution than the default one: build bizra and bench from the same commit"), err)
+	}
 	r.known = client.Context{PolicyHash: policy.PolicyHash, Region: policy.Region}
 	key, err := pci.LoadKey(operatorKey)
 	if err != nil {
@@ -159,50 +154,34 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 	return nil
 }
 
-// sign creates the bodies of all requests of a load. The proofs open sessions, so that none depends on an earlier receipt.
-func (r *region) sign(l load, round int) ([][]byte, error) {
-	bodies := make([][]byte, l.Requests)
-	var signers errgroup.Group
-	signers.SetLimit(runtime.GOMAXPROCS(0))
-	for n := range bodies {
-		signers.Go(func() (err error) {
-			bodies[n], err = r.body(l, round, n)
-			return err
-		})
-	}
-	return bodies, signers.Wait()
-}
-
-func (r *region) body(l load, round, n int) ([]byte, error) {
-	var lines [][]byte
-	for i := range l.PerRequest {
-		agent := workload.Agent{Signer: r.agents[n%len(r.agents)], Known: r.known}
-		env, err := agent.Sign(workload.OpenStep(r.known.Region, fmt.Sprintf("%d-%d-%d-%d", round, l.Clients*l.PerRequest, n, i)))
-		if err != nil {
-			return nil, err
-		}
-		lines = append(lines, env.Canonical())
-	}
-	return bytes.Join(lines, []byte{'\n'}), nil
-}
-
-func (r *region) ask(ctx context.Context, l load, round int) (ask, error) {
+// ask opens a session for each proof that can be on its way. Each request then continues the sessions of its client by one step.
+func (r *region) ask(ctx context.Context, l load, _ int) (ask, error) {
 	if err := r.findLeader(ctx); err != nil {
 		return nil, err
 	}
+	callers := make([]caller, l.Clients)
+	for c := range callers {
+		agent := r.agent(c)
+		agent.Client, agent.Record = r.clients[r.leader], &workload.Record{}
+		walks, err := agent.OpenAll(ctx, sessionIDs(l.PerRequest))
+		if err != nil {
+			return nil, err
+		}
+		callers[c] = caller{agent, walks}
+	}
+	r.entries += int64(l.Clients * l.PerRequest)
+	if err := r.settle(ctx); err != nil {
+		return nil, err
+	}
 	r.entries += int64(l.Requests * l.PerRequest)
-	return r.askOver(&r.conns, r.address, l, round)
+	return func(ctx context.Context, c, _ int) error {
+		return callers[c].step(ctx, r.conns[c], l.media())
+	}, r.conns.open(r.address, l.Clients)
 }
 
-// askOver signs all proofs of a round in advance, and returns the function that submits them to a server.
-func (r *region) askOver(conns *connections, address string, l load, round int) (ask, error) {
-	bodies, err := r.sign(l, round)
-	if err == nil {
-		err = conns.open(address, l.Clients)
-	}
-	return func(ctx context.Context, c, n int) error {
-		return (*conns)[c].submit(ctx, l.media(), bodies[n], l.PerRequest)
-	}, err
+// agent returns the agent that signs for a client.
+func (r *region) agent(client int) *workload.Agent {
+	return &workload.Agent{Signer: r.agents[client%len(r.agents)], Known: r.known}
 }
 
 func (r *region) pids() []int {
@@ -246,82 +225,4 @@ func (r *region) close() {
 			v.End()
 		}
 	}
-}
-
-// connection is a minimal HTTP/1.1 client. It saves processor time, because clients and servers share the processors.
-type connection struct {
-	conn    net.Conn
-	answers *bufio.Reader
-	request []byte
-}
-
-func connect(address string) (*connection, error) {
-	c, err := net.DialTimeout("tcp", address, patience)
-	if err != nil {
-		return nil, fmt.Errorf("connect to the region: %w", err)
-	}
-	return &connection{conn: c, answers: bufio.NewReader(c)}, nil
-}
-
-// connections contains the connections of one round. Each round opens new ones, because servers close connections that are
-// idle while other systems are measured.
-type connections []*connection
-
-// open replaces the connections by n new ones.
-func (c *connections) open(address string, n int) error {
-	c.close()
-	for *c = nil; len(*c) < n; {
-		one, err := connect(address)
-		if err != nil {
-			return err
-		}
-		*c = append(*c, one)
-	}
-	return nil
-}
-
-// close closes all connections. No requests are pending.
-func (c connections) close() {
-	for _, one := range c {
-		_ = one.conn.Close()
-	}
-}
-
-// errAgain is returned if the region did not decide, for example because it has no leader.
-var errAgain = errors.New("the region has not decided")
-
-// submit submits proofs, and repeats this while the region does not decide. On a very busy machine, a region can lose its
-// leader for a moment.
-func (c *connection) submit(ctx context.Context, media string, body []byte, proofs int) error {
-	for began := time.Now(); ; {
-		err := c.post(media, body, proofs)
-		if !errors.Is(err, errAgain) || time.Since(began) > patience || periodic.Sleep(ctx, 50*time.Millisecond) != nil {
-			return err
-		}
-	}
-}
-
-// post submits proofs once and checks that each was accepted.
-func (c *connection) post(media string, body []byte, proofs int) error {
-	c.request = fmt.Appendf(c.request[:0], "POST /v1/proofs HTTP/1.1\r\nHost: bench\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n", media, len(body))
-	c.request = append(c.request, body...)
-	if _, err := c.conn.Write(c.request); err != nil {
-		return err
-	}
-	res, err := http.ReadResponse(c.answers, nil)
-	if err != nil {
-		return err
-	}
-	answer, err := io.ReadAll(res.Body)
-	if err := errors.Join(err, res.Body.Close()); err != nil {
-		return err
-	}
-	if res.StatusCode == http.StatusServiceUnavailable {
-		return fmt.Errorf("%w: %.400s", errAgain, answer)
-	}
-	// On a slow machine, a proof can be attested before its receipt is written, so its finality is not always "committed".
-	if got := bytes.Count(answer, []byte(`"code":0,`)); res.StatusCode != http.StatusOK || got != proofs {
-		return fmt.Errorf("%s: %d of %d proofs accepted: %.400s", res.Status, got, proofs, answer)
-	}
-	return nil
 }

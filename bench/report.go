@@ -22,6 +22,7 @@ type report struct {
 	Kernel     string      `json:"kernel"`
 	Go         string      `json:"go"`
 	Versions   []string    `json:"versions"`        // of the other systems
+	Workloads  []string    `json:"workloads"`       // what is counted, by system
 	Promises   []string    `json:"promises"`        // what an acknowledgement means, by system
 	Flags      string      `json:"flags,omitempty"` // of every voter
 	IdleBytes  int64       `json:"idle_voter_bytes"`
@@ -98,6 +99,7 @@ func (r *report) describe(o options, systems []*entrant) {
 		build = &debug.BuildInfo{}
 	}
 	for _, s := range systems {
+		r.Workloads = append(r.Workloads, s.name+": "+s.workload)
 		if s.promise != "" {
 			r.Promises = append(r.Promises, s.name+": "+s.promise)
 		}
@@ -149,11 +151,11 @@ func (s *series) spread() string {
 
 func (r *report) table(w io.Writer) error {
 	fmt.Fprintf(w, "%s, %d processors, Linux %s, %s\n", r.Processor, r.Processors, r.Kernel, strings.Join(append([]string{r.Go}, r.Versions...), ", "))
-	fmt.Fprintf(w, "medians of rounds; an idle voter takes %s of memory; ratio: bizra's rate divided by this system's; bound: a server that only decodes and verifies the proofs\n\n",
+	fmt.Fprintf(w, "medians of rounds; an idle voter takes %s of memory; ratio: bizra's rate divided by this system's; cpu: of servers + clients, for one operation\n\n",
 		mebibytes(r.IdleBytes))
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	shown := []string{"bizra"}
-	titles := "\tbizra proofs/s\tspread\tp50 ms\tp99 ms\tcpu µs"
+	titles := "\tbizra transitions/s\tspread\tp50 ms\tp99 ms\tcpu µs"
 	for _, other := range [][2]string{{"etcd", "puts"}, {"tessera", "entries"}, {"cometbft", "transactions"}} {
 		if slices.ContainsFunc(r.Loads, func(c *compared) bool { return len(c.of(other[0]).Rounds) > 0 }) {
 			shown = append(shown, other[0])
@@ -175,7 +177,7 @@ func (r *report) table(w io.Writer) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(w, "\nWhat an acknowledgement means:\n- %s\n", strings.Join(r.Promises, "\n- "))
+	_, err := fmt.Fprintf(w, "\nWhat is counted:\n- %s\n\nWhat an acknowledgement means:\n- %s\n", strings.Join(r.Workloads, "\n- "), strings.Join(r.Promises, "\n- "))
 	return err
 }
 

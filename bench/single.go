@@ -3,13 +3,21 @@ package main
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"net/http"
+	"runtime"
 	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/bizra/bizra/internal/workload"
 )
 
-// single is a server with one process. It accepts the same requests as a region and answers in the same format, so that the
-// clients have the same work.
+// taken is the answer of a [single] for each proof.
+const taken = `{"code":0,"finality":"committed"}` + "\n"
+
+// single is a server with one process. It accepts the same requests as a region.
 type single struct {
 	servers
 	address string
@@ -37,8 +45,29 @@ func startSingle(ctx context.Context, r *region, log, command string, args ...st
 	return s, err
 }
 
-func (s *single) ask(_ context.Context, l load, round int) (ask, error) {
-	return s.region.askOver(&s.conns, s.address, l, round)
+// ask signs all proofs of a round before the time is measured. They are the steps that the region gets, but with an invented
+// head, since this server follows no sessions.
+func (s *single) ask(_ context.Context, l load, _ int) (ask, error) {
+	bodies, head := make([][]byte, l.Requests), strings.Repeat("a", 64)
+	var signers errgroup.Group
+	signers.SetLimit(runtime.GOMAXPROCS(0))
+	for n := range bodies {
+		signers.Go(func() (err error) {
+			ids := sessionIDs(l.PerRequest)
+			bodies[n], err = sign(s.region.agent(n), len(ids), func(i int) workload.Step { return workload.CallStep(ids[i], n, head) })
+			return err
+		})
+	}
+	if err := signers.Wait(); err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context, c, n int) error {
+		answer, err := s.conns[c].submit(ctx, l.media(), bodies[n])
+		if got := bytes.Count(answer, []byte(taken)); err == nil && got != l.PerRequest {
+			return fmt.Errorf("%d of %d proofs were taken: %.400s", got, l.PerRequest, answer)
+		}
+		return err
+	}, s.conns.open(s.address, l.Clients)
 }
 
 func (s *single) close() {
@@ -63,6 +92,6 @@ func taker(take func(ctx context.Context, lines [][]byte) error) http.HandlerFun
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		_, _ = io.WriteString(w, strings.Repeat(`{"code":0,"finality":"committed"}`+"\n", len(lines))) // an error affects the client, which reports it
+		_, _ = io.WriteString(w, strings.Repeat(taken, len(lines))) // an error affects the client, which reports it
 	}
 }

@@ -179,9 +179,6 @@ type Walk struct {
 	steps int
 }
 
-// round returns states that a session can repeat in this order.
-func round() []string { return []string{"active", "computing", "validated", "committed"} }
-
 // Open opens a session.
 func (a *Agent) Open(ctx context.Context, id string) (*Walk, error) {
 	acked, err := a.Submit(ctx, OpenStep(a.Known.Region, id))
@@ -198,17 +195,27 @@ func OpenStep(region, id string) Step {
 
 // Step continues the session by one step.
 func (w *Walk) Step(ctx context.Context) (Acked, error) {
-	acked, err := w.agent.Submit(ctx, w.next())
+	acked, err := w.agent.Submit(ctx, w.Next())
 	if err != nil {
 		return acked, fmt.Errorf("step %d of session %s: %w", w.steps+1, w.ID, err)
 	}
-	w.head, w.steps = acked.Receipt.Head, w.steps+1
-	return acked, nil
+	return acked, w.Advance(&acked.Receipt)
 }
 
-func (w *Walk) next() Step {
-	to := round()[w.steps%len(round())]
-	return TransitionStep(w.ID, to, w.head, fmt.Sprintf("step %d", w.steps+1))
+// Next returns the session's next step, a [CallStep]. It names the head from the last receipt.
+func (w *Walk) Next() Step { return CallStep(w.ID, w.steps, w.head) }
+
+// Advance takes the receipt of the step from [Walk.Next]. It fails unless the step was accepted and [CheckGated] agrees.
+func (w *Walk) Advance(r *client.Receipt) error {
+	err := r.Err()
+	if err == nil {
+		err = CheckGated(&r.Details)
+	}
+	if err != nil {
+		return fmt.Errorf("step %d of session %s: %w", w.steps+1, w.ID, err)
+	}
+	w.head, w.steps = r.Head, w.steps+1
+	return nil
 }
 
 // TransitionStep returns a step from a head to a state. It has the description that FATE requires, and the effect that a step to computing
@@ -244,14 +251,16 @@ func (a *Agent) OpenAll(ctx context.Context, ids []string) ([]*Walk, error) {
 func StepAll(ctx context.Context, walks []*Walk) error {
 	steps := make([]Step, len(walks))
 	for i, w := range walks {
-		steps[i] = w.next()
+		steps[i] = w.Next()
 	}
 	acked, err := walks[0].agent.SubmitAll(ctx, steps)
 	if err != nil {
 		return fmt.Errorf("continue %d sessions: %w", len(walks), err)
 	}
 	for i, w := range walks {
-		w.head, w.steps = acked[i].Receipt.Head, w.steps+1
+		if err := w.Advance(&acked[i].Receipt); err != nil {
+			return err
+		}
 	}
 	return nil
 }

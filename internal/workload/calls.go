@@ -1,0 +1,79 @@
+package workload
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/outcome"
+)
+
+// Description describes the steps of [CallStep], for the report of a benchmark.
+const Description = "FATE-gated session transitions, with the members that the hook sends for tool calls of an agent CLI. A call has four: " +
+	"to computing (its effects meet the rules, and it gets a budget), to validated (its result, charged to that budget), to committed and to active."
+
+// tool is a kind of tool call that the default constitution allows.
+type tool struct {
+	name, operationType, task string
+	effects                   []any // sorted
+}
+
+func toolOf(call int) tool {
+	inProject := func(does, what string) any { return map[string]any{"does": does, "what": what, "where": "project"} }
+	switch call % 3 {
+	case 0:
+		return tool{"bash", "execute", "transform", []any{inProject("read", "files"), inProject("run", "code"), inProject("write", "files")}}
+	case 1:
+		return tool{"read", "read", "lookup", []any{inProject("read", "files")}}
+	}
+	return tool{"edit", "write", "transform", []any{inProject("write", "files")}}
+}
+
+// CallStep returns transition n of a session in which an agent calls one tool after the other. The first one is number 0, and follows
+// session.open. Like the hook by default, it has digests in place of a call's input and output.
+func CallStep(id string, n int, head string) Step {
+	call := n / 4
+	t := toolOf(call)
+	digest := func(of string) string {
+		sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %s", id, call, of))
+		return hex.EncodeToString(sum[:])
+	}
+	sealed := func(of string) any {
+		d := digest(of)
+		return map[string]any{"tool": t.name, "digest": d, "ref": d[:32]}
+	}
+	data, meta := map[string]any{}, map[string]any{}
+	describe := func(to, verb, object, operationType, description string, input any) {
+		data["session"], data["to"], data["input"], data["meta"], meta["description"] = id, to, input, meta, description
+		data["operation"], data["intent"], data["operation_type"] = verb+"_"+object, verb+" "+object, operationType
+	}
+	switch to := [...]string{"active", "computing", "validated", "committed"}[n%4]; to {
+	case "computing":
+		line := digest("line")
+		meta = map[string]any{"record": "digest", "at": "2026-03-02T12:00:00.000Z", "event": "PreToolUse", "cli": "claude-code", "cli_session": id,
+			"cli_version": "2.1.358", "person": "ada", "host": "laptop", "log": map[string]any{"id": line[:32], "digest": line},
+			"judged_by": digest("policy"), "folder": digest("folder"), "call": "toolu_" + line[:24], "permission_mode": "default"}
+		describe(to, "use", t.name, t.operationType, "A tool call of an agent, as its CLI reported it before it ran.", sealed("input"))
+		data["task"], data["effects"] = t.task, t.effects
+	case "validated":
+		meta = map[string]any{"record": "digest", "event": "PostToolUse", "result": "done", "took_ms": 120}
+		describe(to, "return", t.name, "read", "What a tool call of an agent returned, as its CLI reported it.", sealed("output"))
+		data["use"] = map[string]any{"tokens": 200, "time_ms": 120} // the hook reports no use, but other agents do
+	default:
+		describe(to, "move", "session", "session", "Leads the session from one tool call to the next.", map[string]any{"to": to})
+	}
+	data["observation"] = 1.0
+	return Step{Action: "session.transition", Head: head, Data: data}
+}
+
+// CheckGated returns an error unless the details of an accepted proof show that it was a transition that went through the gates: the NTU
+// observed it, FATE passed it, and a step to computing got a budget. A benchmark counts only such proofs.
+func CheckGated(d *outcome.Details) error {
+	switch {
+	case d.Fate == nil || !d.Fate.Passed || d.NTU == nil:
+		return fmt.Errorf("the step of session %q to %q is no transition that FATE has passed", d.Session, d.State)
+	case d.State == "computing" && (d.Budget == nil || d.Budget.Allocated == nil):
+		return fmt.Errorf("the step of session %q to computing got no budget", d.Session)
+	}
+	return nil
+}
