@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/internal/workload"
 )
 
-// The workload: agents open sessions, continue them by some steps, and open others.
+// The workload: agents open sessions, continue them by some gated transitions, and open others.
 const (
 	growthProofs   = 20_000 // unless BIZRA_OPERATIONS says otherwise
 	growthAgents   = 8
@@ -45,7 +45,7 @@ const (
 	growthRestarts    = 3 // times, beside growthRestart
 )
 
-// BenchmarkGrowth fills a region of real processes. After a hundredth, a tenth and all of the proofs, it measures the processor time of a proof, the
+// BenchmarkGrowth fills a region of real processes. After a hundredth, a tenth and all of the proofs, it measures the processor time of a transition, the
 // leader's memory, the cost of a snapshot, disk space, and the time to restart after a kill. It fails if something grows
 // with the ledger that must not. BIZRA_OPERATIONS sets the number of proofs, and BIZRA_VOTERS the number of voters (default:
 // 1).
@@ -113,8 +113,8 @@ type growth struct {
 
 // pace contains the measurements of the last proofs before a mark: a tenth of all, or as many as there are.
 type pace struct {
-	rate float64 // proofs a second
-	// Processor time for a proof, in microseconds. The clients always do the same work, so theirs shows whether the machine became slower.
+	rate float64 // transitions a second; opening their sessions takes time too, but does not count
+	// Processor time for a transition, in microseconds. The clients always do the same work, so theirs shows whether the machine became slower.
 	voters, clients float64
 }
 
@@ -151,9 +151,9 @@ func (g *growth) fill(until int) pace {
 			g.b.Fatal(err)
 		}
 	}
-	proofs, took := float64(g.begun-from), time.Since(began)
+	transitions, took := float64(g.begun-from)*growthSteps/(1+growthSteps), time.Since(began)
 	voters, clients := g.processorSeconds()
-	return pace{proofs / took.Seconds(), 1e6 * (voters - votersBefore) / proofs, 1e6 * (clients - clientsBefore) / proofs}
+	return pace{transitions / took.Seconds(), 1e6 * (voters - votersBefore) / transitions, 1e6 * (clients - clientsBefore) / transitions}
 }
 
 // processorSeconds returns the processor time that all voters and this process have used so far.
@@ -301,14 +301,15 @@ func sizeOf(tb testing.TB, home, folder string) (bytes int64) {
 func (g *growth) table() {
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(w, "entries\tproofs/s\tvoters µs\tclients µs\tmemory MiB\theap MiB\tpeak MiB\tsnapshots\teach ms\tsnapshot B\tstate MiB\traft log MiB\trestart s\t")
+	fmt.Fprintln(w, "entries\ttransitions/s\tvoters µs\tclients µs\tmemory MiB\theap MiB\tpeak MiB\tsnapshots\teach ms\tsnapshot B\tstate MiB\traft log MiB\trestart s\t")
 	mib := func(n int64) float64 { return float64(n) / (1 << 20) }
 	for _, m := range g.marks {
 		fmt.Fprintf(w, "%d\t%.0f\t%.0f\t%.0f\t%.0f\t%.0f\t%.0f\t%d\t%.1f\t%d\t%.0f\t%.0f\t%.2f\t\n", m.entries, m.rate, m.voters, m.clients, mib(m.rss), mib(m.heap), mib(m.peak),
 			m.snapshots, float64(m.snapshotTime.Microseconds())/1000, m.snapshotBytes, mib(m.state), mib(m.raft), m.restart.Seconds())
 	}
 	_ = w.Flush() // writing to memory does not fail
-	g.b.Logf("\n%s", text.String())
+	g.b.Logf("\n%sCounted: %s The constitution is the default one with higher quotas. A session has %d transitions. "+
+		"Rates include opening the sessions, and signing.", text.String(), workload.Description, growthSteps)
 }
 
 // copies creates a backup and a member from it, and logs the time and the sizes.

@@ -12,11 +12,12 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/testfed"
+	agentwork "github.com/bizra/bizra/internal/workload"
 	"github.com/bizra/bizra/pci"
 )
 
 // BenchmarkApply applies batches of 64 proofs under the default constitution, on both stores, with a seal every 4,096 proofs. The proofs
-// either open sessions, or are steps of 64 sessions by 8 agents, which pass through every layer. cpu-ns/proof is the processor time of
+// either open sessions, or are tool calls in 64 sessions by 8 agents, which pass through every gate. cpu-ns/proof is the processor time of
 // one proof, without verifying its signature.
 func BenchmarkApply(b *testing.B) {
 	for _, on := range []struct {
@@ -50,12 +51,16 @@ func BenchmarkApply(b *testing.B) {
 			}, func(i int, rec *fsm.Receipt) { heads[i] = rec.Head })
 			steps := 0
 			r.took = func(i int, rec *fsm.Receipt) {
+				if err := agentwork.CheckGated(&rec.Details); err != nil {
+					b.Fatal(err)
+				}
 				if heads[i] = rec.Head; i == applyBatch-1 {
 					steps++
 				}
 			}
 			r.run(func(i int) *pci.Envelope {
-				return r.agents[i%len(r.agents)].Sign("session.transition", to(fmt.Sprintf("s%d", i), round[steps%len(round)]), heads[i])
+				s := agentwork.CallStep(fmt.Sprintf("s%d", i), steps, heads[i])
+				return r.agents[i%len(r.agents)].Sign(s.Action, s.Data, s.Head)
 			})
 		})
 	}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/pci"
+	agentwork "github.com/bizra/bizra/internal/workload"
 )
 
 const (
@@ -28,9 +28,9 @@ const (
 	growthWindow   = 100_000 // entries over which a cost is measured, at most
 )
 
-// BenchmarkApplyGrowth fills a ledger on disk with BIZRA_OPERATIONS proofs, and prints the cost of a proof as the ledger grows. The cost
-// is the processor time of the process, with compactions and garbage collection but without signing. It also prints how long the machine
-// takes to start.
+// BenchmarkApplyGrowth fills a ledger on disk with BIZRA_OPERATIONS proofs, of which nine in ten are gated transitions and the rest open
+// their sessions. It prints the cost of a proof as the ledger grows. The cost is the processor time of the process, with compactions and
+// garbage collection but without signing. It also prints how long the machine takes to start.
 func BenchmarkApplyGrowth(b *testing.B) {
 	entries := growthEntries
 	if text := os.Getenv("BIZRA_OPERATIONS"); text != "" {
@@ -96,18 +96,21 @@ func (g *applyGrowth) round() {
 		for i, id := range ids {
 			a := g.agents[i%len(g.agents)]
 			a.NowMillis = g.now
-			var e *pci.Envelope
-			if step == 0 {
-				e = a.Sign("session.open", open(id), "")
-			} else {
-				e = a.Sign("session.transition", to(id, round[(step-1)%len(round)]), heads[i])
+			s := agentwork.OpenStep("a", id)
+			if step > 0 {
+				s = agentwork.CallStep(id, step-1, heads[i])
 			}
-			canonical[i] = e.Canonical()
+			canonical[i] = a.Sign(s.Action, s.Data, s.Head).Canonical()
 		}
 		g.signing += processorTime(g.b, syscall.RUSAGE_THREAD) - began
 		for i, rec := range g.command(fsm.EncodeProofs(g.now, canonical)) {
 			if !rec.Accepted() {
 				g.b.Fatalf("%+v: %s", rec, rec.Message())
+			}
+			if step > 0 {
+				if err := agentwork.CheckGated(&rec.Details); err != nil {
+					g.b.Fatal(err)
+				}
 			}
 			heads[i] = rec.Head
 		}

@@ -12,33 +12,38 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/internal/workload"
 	"github.com/bizra/bizra/pci"
 )
 
-// BenchmarkCatchUp commits proofs like a leader, but without Raft and its disk. Then a copy in another region fetches and
-// executes all of them. Both use Pebble. The copy can keep up if followed/s is at least committed/s.
+// BenchmarkCatchUp commits gated transitions like a leader, but without Raft and its disk. Then a copy in another region fetches and
+// executes all of them. Both use Pebble. The copy can keep up if followed/s is at least committed/s. The first batch opens the sessions.
 func BenchmarkCatchUp(b *testing.B) {
 	const proofs, batch, sealEvery = 16384, 64, 4096
-	fed := testfed.New(2, 3, testfed.Open)
+	fed := testfed.New(2, 3, testfed.DefaultRules, testfed.Open)
 	agent := fed.Agent("x", logStart)
-	raw := make([][]byte, proofs)
-	for i := range raw {
-		raw[i] = agent.Sign("session.open", map[string]any{"region": "a", "session": fmt.Sprintf("s%d", i)}, "").Canonical()
-	}
 	var committing, following time.Duration
 	rounds := 0
 	for b.Loop() {
 		rounds++
 		o := pebbleOrigin(b, fed)
-		began := time.Now()
-		for from := 0; from < proofs; from += batch {
-			commit(b, o, raw[from:from+batch])
-			if (from+batch)%sealEvery == 0 {
+		var last []fsm.Receipt
+		for n := range proofs / batch {
+			raw := make([][]byte, batch)
+			for i := range raw {
+				s := workload.OpenStep("a", fmt.Sprintf("s%d", i))
+				if n > 0 {
+					s = workload.CallStep(last[i].Session, n-1, last[i].Head)
+				}
+				raw[i] = agent.Sign(s.Action, s.Data, s.Head).Canonical()
+			}
+			began := time.Now()
+			if last = commit(b, o, raw); (n+1)*batch%sealEvery == 0 {
 				o.seal()
 			}
+			committing += time.Since(began)
 		}
-		committing += time.Since(began)
-		began = time.Now()
+		began := time.Now()
 		catchUp(b, fed, o)
 		following += time.Since(began)
 	}
@@ -48,8 +53,8 @@ func BenchmarkCatchUp(b *testing.B) {
 	b.ReportMetric(committing.Seconds()/following.Seconds(), "followed/committed")
 }
 
-// commit decodes, verifies and applies proofs.
-func commit(b *testing.B, o *origin, raw [][]byte) {
+// commit decodes, verifies and applies proofs. All must be accepted.
+func commit(b *testing.B, o *origin, raw [][]byte) []fsm.Receipt {
 	envelopes := make([]*pci.Envelope, len(raw))
 	canonical := make([][]byte, len(raw))
 	for i, r := range raw {
@@ -62,7 +67,13 @@ func commit(b *testing.B, o *origin, raw [][]byte) {
 	if err := errors.Join(pci.VerifyBatch(envelopes)...); err != nil {
 		b.Fatal(err)
 	}
-	o.apply(fsm.EncodeProofs(o.now, canonical))
+	receipts := o.apply(fsm.EncodeProofs(o.now, canonical)).Receipts
+	for _, r := range receipts {
+		if !r.Accepted() {
+			b.Fatal(r.Message())
+		}
+	}
+	return receipts
 }
 
 func pebbleOrigin(b *testing.B, fed *testfed.Federation) *origin {

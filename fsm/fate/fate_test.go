@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
 )
 
@@ -275,14 +276,14 @@ func TestNoAllocation(t *testing.T) {
 	}
 }
 
-// threeWords returns the operation for which the speed is promised.
+// threeWords returns an operation for the comparison of words, which a constitution can choose.
 func threeWords() fate.Operation {
 	o := whole()
 	o.Name, o.Intent = "deploy_write_report", "write deploy report"
 	return o
 }
 
-func BenchmarkScoresRaw(b *testing.B) {
+func BenchmarkScoresByWords(b *testing.B) {
 	o := threeWords()
 	b.ReportAllocs()
 	for b.Loop() {
@@ -292,7 +293,7 @@ func BenchmarkScoresRaw(b *testing.B) {
 	}
 }
 
-func BenchmarkScoresRawUnicode(b *testing.B) {
+func BenchmarkScoresByWordsUnicode(b *testing.B) {
 	o := threeWords()
 	o.Intent = "schreibe übergabe bericht"
 	b.ReportAllocs()
@@ -303,10 +304,15 @@ func BenchmarkScoresRawUnicode(b *testing.B) {
 	}
 }
 
+// BenchmarkJudge measures a verdict under the default constitution: it compares the effects of a call with its type, computes the
+// four scores and their product. Package constitution measures the rules, which the gate FATE applies first.
 func BenchmarkJudge(b *testing.B) {
-	o, p := threeWords(), mustNew(b, fate.Config{})
+	o, p := whole(), mustNew(b, fate.Config{})
+	o.Type, o.ByEffects = "write", true
+	effects := []effect.Effect{{Does: "read", What: "files", Where: "project"}, {Does: "write", What: "files", Where: "project"}}
 	b.ReportAllocs()
 	for b.Loop() {
+		o.Undeclared = effect.Undeclared(o.Type, effects)
 		if v := p.Judge(&o); !v.Passed {
 			b.Fatal(v)
 		}
@@ -314,7 +320,7 @@ func BenchmarkJudge(b *testing.B) {
 }
 
 func BenchmarkJudgeRefusal(b *testing.B) {
-	p, o := mustNew(b, fate.Config{}), fate.Operation{Name: "file_read"}
+	p, o := mustNew(b, fate.Config{}), fate.Operation{Name: "file_read", ByEffects: true}
 	b.ReportAllocs()
 	for b.Loop() {
 		if v := p.Judge(&o); v.Passed {
@@ -324,7 +330,7 @@ func BenchmarkJudgeRefusal(b *testing.B) {
 }
 
 // The most expensive comparison: 256 different words on each side.
-func BenchmarkScoresWorst(b *testing.B) {
+func BenchmarkScoresByWordsWorst(b *testing.B) {
 	o := whole()
 	var intent, name strings.Builder
 	for i := range 256 {
