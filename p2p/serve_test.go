@@ -366,6 +366,26 @@ func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
 	}
 }
 
+// Where registration is open, a member counts as a client until its invitation has arrived.
+func TestAClientsStreamWaitsForItsAdmission(t *testing.T) {
+	p := newPair(t, "member", onTCP)
+	access := newAccessWith(t, AccessConfig{Region: "a", Client: func(peer.ID) bool { return true }}, p.fed.Document)
+	closing(t, Serve(p.server, access, ProtocolGossip, Limits{AdmitWithin: time.Hour}, sameAgain))
+	done := make(chan error, 1)
+	go func() { done <- Call(t.Context(), p.client, p.server.ID(), ProtocolGossip, &echo{"heartbeat"}, &echo{}) }()
+	check.Eventually(t, patience, "the stream waits or has ended", func() bool {
+		access.mu.Lock()
+		defer access.mu.Unlock()
+		return len(access.awaited)+len(done) > 0
+	})
+	if _, err := access.Admit(p.client.ID(), invite(t, p.fed, "a", testfed.Key("member"))); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-done; err != nil {
+		t.Errorf("the member's call: %v", err)
+	}
+}
+
 // Strangers can create any number of identities, so the node waits only for a limited number of them.
 func TestOnlySoManyStrangersAreWaitedFor(t *testing.T) {
 	a := newAccess(t, "a", testfed.New(1, 3).Document)
