@@ -11,13 +11,12 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/sim/report"
 )
 
 // Auditor checks every promise of the system, one [Invariant] each. It checks certificates and seals when a node reports
-// them, and everything else in [Auditor.Audit]. It ignores the ledgers of lying regions.
+// them, receipts when an agent gets them, and everything else in [Auditor.Audit]. It ignores the ledgers of lying regions.
 type Auditor struct {
 	world *World
 	began time.Time
@@ -30,6 +29,7 @@ type Auditor struct {
 	sessions      *sessions
 	bounds        *bounds
 	progress      *progress
+	valid, bad    *promise
 	equality      *equality
 	conservation  *conservation
 
@@ -47,7 +47,7 @@ type observer func(n *Node, res *fsm.Result, l *attest.NewCertificate)
 func newAuditor(w *World) *Auditor {
 	a := &Auditor{world: w, began: time.Now(), alarms: map[attest.AlarmKind]map[string]int{}, sizes: map[string]int64{}}
 	named := func(name string) promise { return promise{name: name, auditor: a} }
-	a.survival = &survival{promise: named(InvariantSurvival), proofs: map[string][]acknowledged{}, leaves: map[[32]byte]ledger.Hash{}}
+	a.survival = &survival{promise: named(InvariantSurvival), proofs: map[string][]acknowledged{}, entries: map[[32]byte][]byte{}}
 	a.states = &states{promise: named(InvariantStates), sealed: map[string]map[int64][]byte{}}
 	a.contradiction = &contradiction{promise: named(InvariantContradiction), certified: map[string]map[int64]certified{}, doubled: map[string]int{},
 		verified: map[string]*checkpoint.Checkpoint{}}
@@ -57,6 +57,7 @@ func newAuditor(w *World) *Auditor {
 	a.bounds = &bounds{promise: named(InvariantBounds), liveHeap: liveHeap}
 	a.bounds.measure = a.bounds.measureWorld
 	a.progress = &progress{named(InvariantProgress)}
+	a.valid, a.bad = &promise{name: InvariantValid, auditor: a}, &promise{name: InvariantBad, auditor: a}
 	a.equality = &equality{promise: named(InvariantGini), epochs: settledEpochs}
 	a.conservation = &conservation{promise: named(InvariantCredits), holdings: readHoldings}
 	return a
@@ -64,7 +65,7 @@ func newAuditor(w *World) *Auditor {
 
 // Invariants returns the invariants that apply to this world, in the order of [Invariants].
 func (a *Auditor) Invariants() []Invariant {
-	all := []Invariant{a.survival, a.states, a.contradiction, a.reexecution, a.bundles, a.sessions, a.bounds, a.progress}
+	all := []Invariant{a.survival, a.states, a.contradiction, a.reexecution, a.bundles, a.sessions, a.bounds, a.progress, a.valid, a.bad}
 	if a.world.markets() {
 		all = append(all, a.equality, a.conservation)
 	}

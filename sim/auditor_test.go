@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/linear"
 	"github.com/bizra/bizra/internal/testregion"
+	"github.com/bizra/bizra/pci"
 )
 
 // TestTheAuditorFinds checks that the auditor finds a violation of each promise in an otherwise healthy federation.
@@ -125,6 +126,18 @@ func TestTheAuditorFinds(t *testing.T) {
 				return h, err
 			}
 		}},
+		{"a valid proof that is refused", InvariantValid, "the gate ihsan of a refused a valid proof", func(t *testing.T, w *World, _ *fsm.Seal) {
+			w.openAs(t, &proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
+		}},
+		{"a transition that FATE has not seen", InvariantValid, "has not passed FATE", func(t *testing.T, w *World, _ *fsm.Seal) {
+			w.openAs(t, &proof{purpose: purposeStep})
+		}},
+		{"a bad proof that is accepted", InvariantBad, "a proof that the gate snr must refuse", func(t *testing.T, w *World, _ *fsm.Seal) {
+			w.openAs(t, &proof{gate: "snr"})
+		}},
+		{"a bad proof that another gate refuses", InvariantBad, "the gate ihsan of a refused a proof that only the gate snr", func(t *testing.T, w *World, _ *fsm.Seal) {
+			w.openAs(t, &proof{gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
+		}},
 		{"a region that is attested no more", InvariantProgress, "after the last fault", func(t *testing.T, w *World, _ *fsm.Seal) {
 			last := w.submit(t, "a", 1)
 			w.cutOff(true, "a") // and never restored
@@ -141,7 +154,7 @@ func TestTheAuditorFinds(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cfg := Config{Dir: dir, Voters: 1, Seed: 7}
 				if c.invariant == InvariantGini || c.invariant == InvariantCredits {
-					cfg.Change = Markets
+					cfg.Change = markets
 				}
 				w, err := New(context.Background(), cfg)
 				if err != nil {
@@ -171,6 +184,16 @@ func TestTheAuditorFinds(t *testing.T) {
 			t.Errorf("no test violates %q", name)
 		}
 	}
+}
+
+// openAs opens a session in region a, and tells the auditor that the answer is that to another proof.
+func (w *World) openAs(t *testing.T, claimed *proof, change ...func(*pci.Draft)) {
+	t.Helper()
+	o, err := w.open(t.Context(), w.Leader("a"), "planted", change...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.Auditor.decided("a", claimed, &o)
 }
 
 func TestRecentEvents(t *testing.T) {

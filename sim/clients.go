@@ -20,6 +20,7 @@ const (
 	sessionsInUse    = 2 // by the clients of a region
 	sessionSteps     = 25
 	clientPause      = 400 * time.Millisecond // between operations, on average
+	clientStepsMin   = 10                     // if clients have little time, they pause less to try this many operations
 	clientTimeout    = 3 * time.Second        // of one operation
 	clientTimeMax    = 2 * time.Minute        // in total: the auditor must check all their operations in the end
 	clientCycle      = time.Minute            // in a longer run, clients work for a part of each cycle
@@ -32,6 +33,7 @@ type sharedSessions struct {
 	region string
 	agents []*testfed.Sender
 	busy   time.Duration // of each clientCycle
+	pause  time.Duration // between operations, on average
 
 	mu       sync.Mutex
 	sessions [sessionsInUse]struct {
@@ -43,7 +45,8 @@ type sharedSessions struct {
 
 // startClients starts clients that compete for sessions of a region until ctx ends. The duration is the expected time until then.
 func (w *World) startClients(ctx context.Context, region string, duration time.Duration, rng *rand.Rand) (wait func()) {
-	c := &sharedSessions{world: w, region: region, busy: time.Duration(min(1, float64(clientTimeMax)/float64(duration)) * float64(clientCycle))}
+	c := &sharedSessions{world: w, region: region, busy: time.Duration(min(1, float64(clientTimeMax)/float64(duration)) * float64(clientCycle)),
+		pause: min(clientPause, duration/clientStepsMin)}
 	for i := range c.sessions {
 		c.replace(i)
 	}
@@ -104,7 +107,7 @@ type tip struct{ head, state string }
 
 func (c *sessionClient) run(ctx context.Context) {
 	for ready := false; ctx.Err() == nil; {
-		if periodic.Sleep(ctx, c.idleTime()+time.Duration((0.5+c.rng.Float64())*float64(clientPause))) != nil {
+		if periodic.Sleep(ctx, c.idleTime()+time.Duration((0.5+c.rng.Float64())*float64(c.pause))) != nil {
 			return
 		}
 		nodes := c.world.Nodes(c.region)
@@ -125,9 +128,9 @@ func (c *sessionClient) run(ctx context.Context) {
 	}
 }
 
-// register registers the client's agent and reports whether it is ready. Where registration is open, a first proof is enough.
+// register registers the client's agent and reports whether it is ready.
 func (c *sessionClient) register(ctx context.Context, n *Node) bool {
-	if !c.world.openRegistration() && !c.registered {
+	if !c.registered {
 		if _, err := c.send(ctx, n, c.world.register(c.region, c.agents[c.number])); err != nil {
 			return false
 		}

@@ -121,11 +121,15 @@ func slowNode(f *Fault, w *World) error {
 }
 
 // leap advances every wall clock permanently, so that everything that depends on log time becomes due at once.
-func leap(f *Fault, w *World) error {
-	w.leapt.Add(int64(f.cfg.Delay))
+func (w *World) leap(d time.Duration) {
+	w.leapt.Add(int64(d))
 	for _, n := range w.All() {
-		skewClock(&n.machine, f.cfg.Delay)
-		f.effects.Add(1)
+		skewClock(&n.machine, d)
 	}
+}
+
+func leap(f *Fault, w *World) error {
+	w.leap(f.cfg.Delay)
+	f.effects.Add(int64(len(w.All())))
 	return nil
 }

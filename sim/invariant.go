@@ -20,6 +20,8 @@ const (
 	InvariantSessions      = "a session's history is one line per head"
 	InvariantBounds        = "memory and queues bounded"
 	InvariantProgress      = "progress once healed"
+	InvariantValid         = "valid proofs pass every gate"
+	InvariantBad           = "each bad proof is refused by its own gate"
 
 	// If a region has a market.
 	InvariantGini    = "Gini within its limit after each epoch"
@@ -29,7 +31,7 @@ const (
 // Invariants returns the names of all invariants.
 func Invariants() []string {
 	return []string{InvariantSurvival, InvariantStates, InvariantContradiction, InvariantReexecution, InvariantBundles, InvariantSessions,
-		InvariantBounds, InvariantProgress, InvariantGini, InvariantCredits}
+		InvariantBounds, InvariantProgress, InvariantValid, InvariantBad, InvariantGini, InvariantCredits}
 }
 
 // Invariant is a promise that the [Auditor] checks.

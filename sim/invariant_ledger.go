@@ -6,14 +6,13 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 )
 
 // survival checks that every acknowledged proof stays at its position in the region's ledger, also in copies.
 type survival struct {
 	promise
-	proofs map[string][]acknowledged // by region; protected by the auditor's mutex
-	leaves map[[32]byte]ledger.Hash  // of the entries that audit has found, by the digest of the proof
+	proofs  map[string][]acknowledged // by region; protected by the auditor's mutex
+	entries map[[32]byte][]byte       // that audit has found, by the digest of the proof
 }
 
 // acknowledged identifies the entry of an acknowledged proof.
@@ -57,9 +56,9 @@ func (s *survival) audit() error {
 // find returns an error unless a ledger has the entry of an acknowledged proof. The first time, it looks for the proof. Later, the
 // entry must be the same.
 func (s *survival) find(v *fsm.View, x acknowledged) error {
-	if leaf, known := s.leaves[x.digest]; known {
+	if entry, known := s.entries[x.digest]; known {
 		data, err := v.Ledger().Entry(x.index)
-		if err == nil && ledger.LeafHash(data) != leaf {
+		if err == nil && !bytes.Equal(data, entry) {
 			err = errors.New("another entry is there")
 		}
 		return err
@@ -71,7 +70,7 @@ func (s *survival) find(v *fsm.View, x acknowledged) error {
 	if e.Index != x.index {
 		return fmt.Errorf("it is entry %d there", e.Index)
 	}
-	s.leaves[x.digest] = ledger.LeafHash(e.AppendCanonical(nil))
+	s.entries[x.digest] = e.AppendCanonical(nil)
 	return nil
 }
 

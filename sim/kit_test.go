@@ -1,9 +1,14 @@
 package sim
 
 import (
+	"context"
+	"fmt"
 	"slices"
 
 	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/pci"
 )
 
 // Attestation returns the attestation status of a running voter.
@@ -27,3 +32,17 @@ func (w *World) Attested(region string, index int64) bool { return w.Auditor.Cer
 
 // Regions returns the names of the regions, in the order of the document.
 func (w *World) Regions() []string { return slices.Clone(w.names) }
+
+// markets can be used as [Config.Change]. It gives every region a market. Operators then have to register the agents.
+func markets(d *federation.Document) {
+	d.Constitution.Limits.OpenRegistration = false
+	testfed.Market(d)
+}
+
+// submitOwn submits a proof to a region's first voter, which must accept it.
+func (w *World) submitOwn(ctx context.Context, region string, proof *pci.Envelope) error {
+	if err := refusal(w.Voters(region)[0].submit(ctx, proof.Canonical())); err != nil {
+		return fmt.Errorf("submit %s to %s: %w", proof.Payload.Action, region, err)
+	}
+	return nil
+}

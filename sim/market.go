@@ -1,97 +1,96 @@
 package sim
 
 import (
-	"fmt"
-	"math/rand/v2"
 	"slices"
+	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/internal/testfed"
-	"github.com/bizra/bizra/pci"
 )
-
-// Markets can be used as [Config.Change]. It gives every region a market. Operators then have to register the agents.
-func Markets(d *federation.Document) {
-	d.Constitution.Limits.OpenRegistration = false
-	testfed.Market(d)
-}
 
 // markets reports whether a region has a market.
 func (w *World) markets() bool {
 	return slices.ContainsFunc(w.Fed.Document.Regions, func(r federation.Region) bool { return r.Market != nil })
 }
 
-// Each region has this many owners with an agent each. Every owner gets twice the credits of the one before and
-// offers prices that are twice as high, so that the market has inequality to reduce.
+// The first owner of a region declares so much that four owners have a Gini coefficient of 0.375, which the first epoch must lower.
+// Only the others trade. Their prices stay between a quarter of the mean and the mean, or among many owners keep the coefficient
+// within its limit. So the market must accept every trade.
 const (
-	traders       = 4
-	grantMin      = 1000 * market.Credit
-	priceRangeMin = 8 * market.Credit
-	quantityMax   = 3 // units of one licence
+	richPrice     = 100 * market.Credit
+	priceMin      = 20 * market.Credit
+	priceRange    = 10 * market.Credit
+	sparePrice    = 2 * market.Credit
+	licensedUnits = 2                       // of cpu, for each owner
+	grantsTotal   = 500_000 * market.Credit // half of a region's supply
 )
 
-// trade is the workload of the regions' markets. Operators register the owners and pay them. Then the owners issue, buy, reassess
-// and release licences at random. Refused actions are entries, too.
+// licensedFor is how long agents rely on their licences. It is a little less than the time after which the first one lapses.
+const licensedFor = market.LapseMillis*time.Millisecond - 2*FaultDelayMax
+
+// licensed reports whether the agents still hold their licences.
+func (c *crew) licensed() bool {
+	return c.world.wallMillis()-c.licensedMillis < licensedFor.Milliseconds()
+}
+
+// pay signs the operator's payment to an agent's owner.
+func (c *crew) pay(to *testfed.Sender, amount int64) (p *proof) {
+	c.world.byOperator(c.region, func(operator *testfed.Sender) {
+		p = c.act(operator, fsm.ActionMarketPay, map[string]any{"to": "owner-of-" + to.AgentID, "amount_micro": amount})
+	})
+	return p
+}
+
+// act signs an action in the region's market.
+func (c *crew) act(agent *testfed.Sender, action string, data map[string]any) *proof {
+	data["region"] = c.region
+	return c.sign(agent, purposeTrade, action, data, "")
+}
+
+func (c *crew) issue(agent *testfed.Sender, r market.Resource, units int, price int64) *proof {
+	return c.act(agent, fsm.ActionMarketIssue, map[string]any{"resource": r.String(), "quantity": units, "price_micro": price})
+}
+
+// firstLicence signs the request for the licence that an agent's steps use. The licence gets the agent's number.
+func (c *crew) firstLicence(agent int) *proof {
+	price := int64(priceMin)
+	if agent == 0 {
+		price = richPrice
+	}
+	return c.issue(c.agents[agent], market.CPU, licensedUnits, price)
+}
+
+// trade is the script of a region's market, and never ends. An owner takes a spare licence, and declares a new price for the first
+// one. Another owner buys the spare one and releases it.
 type trade struct {
-	world   *World
-	draw    *rand.Rand
-	regions map[string]*regionTrade
-}
-
-type regionTrade struct {
-	owners []*testfed.Sender
+	*crew
 	steps  int
+	seller int   // of the spare licence
+	spare  int64 // its number
 }
 
-func newTrade(w *World, draw *rand.Rand) *trade {
-	return &trade{world: w, draw: draw, regions: map[string]*regionTrade{}}
-}
-
-// next signs the next action in a region's market.
-func (t *trade) next(region string) (proof *pci.Envelope) {
-	p := t.regions[region]
-	if p == nil {
-		p = &regionTrade{}
-		t.regions[region] = p
-	}
-	step := p.steps
-	p.steps++
-	switch {
-	case step < traders:
-		owner := t.world.Fed.Agent(fmt.Sprintf("trader-%d-of-%s", step, region), 0)
-		owner.Key = testfed.Key(t.world.cfg.keyLabel(owner.AgentID))
-		p.owners = append(p.owners, owner)
-		return t.world.register(region, owner)
-	case step < 2*traders:
-		to := step - traders
-		t.world.byOperator(region, func(operator *testfed.Sender) {
-			proof = operator.Sign(fsm.ActionMarketPay, map[string]any{"region": region, "to": "owner-of-" + p.owners[to].AgentID, "amount_micro": int64(grantMin) << to}, "")
-		})
-		return proof
-	}
-	who := t.draw.IntN(traders)
-	action, data := t.action(step, market.Credit+t.draw.Int64N(priceRangeMin<<who))
-	data["region"] = region
-	owner := p.owners[who]
-	owner.NowMillis = t.world.wallMillis()
-	return owner.Sign(action, data, "")
-}
-
-// action draws an owner's next action with a given price. About one step in four issues a licence, and licences are numbered, so
-// the number of steps limits which licences exist.
-func (t *trade) action(steps int, price int64) (action string, data map[string]any) {
-	licence := t.draw.IntN(1 + steps/4)
-	switch t.draw.IntN(8) {
-	case 0, 1, 2, 3:
-		r := []market.Resource{market.CPU, market.GPU}[t.draw.IntN(2)]
-		return fsm.ActionMarketIssue, map[string]any{"resource": r.String(), "quantity": 1 + t.draw.IntN(quantityMax), "price_micro": price}
-	case 4, 5:
-		return fsm.ActionMarketBuy, map[string]any{"licence": licence, "limit_micro": price, "price_micro": price}
-	case 6:
-		return fsm.ActionMarketReassess, map[string]any{"licence": licence, "price_micro": price}
+func (t *trade) next() *proof {
+	traders := len(t.agents) - 1
+	buyer := t.agents[1+t.seller%traders]
+	switch t.steps % 4 {
+	case 0:
+		t.seller = 1 + t.draw.IntN(traders)
+		return t.issue(t.agents[t.seller], market.GPU, 1, sparePrice)
+	case 1:
+		return t.act(t.agents[t.seller], fsm.ActionMarketReassess, map[string]any{"licence": t.seller, "price_micro": priceMin + t.draw.Int64N(priceRange)})
+	case 2:
+		return t.act(buyer, fsm.ActionMarketBuy, map[string]any{"licence": t.spare, "limit_micro": sparePrice, "price_micro": sparePrice})
 	default:
-		return fsm.ActionMarketRelease, map[string]any{"licence": licence}
+		return t.act(buyer, fsm.ActionMarketRelease, map[string]any{"licence": t.spare})
 	}
+}
+
+func (t *trade) accepted(r *fsm.Receipt) bool {
+	if t.steps%4 == 0 {
+		t.spare = *r.Market.Licence
+	}
+	t.steps++
+	return true
 }

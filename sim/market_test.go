@@ -12,12 +12,17 @@ import (
 // TestMarketsOfAFederation lets owners trade in every region for several hours of log time. It sets the clocks forward instead of waiting.
 func TestMarketsOfAFederation(t *testing.T) {
 	const hours, credit = 3, market.Credit
-	bubble(t, func(c *Config) { c.Voters, c.Change, c.Seed = 1, Markets, 11 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Voters, c.Change, c.Seed = 1, markets, 11 }, func(t *testing.T, w *World) {
 		ahead := time.Duration(0)
 		nonces := 0
 		fresh := func(d *pci.Draft) {
 			nonces++
 			copy(d.Nonce[:], fmt.Sprintf("market %d %d", w.cfg.Seed, nonces))
+		}
+		for _, region := range w.names {
+			if err := w.submitOwn(t.Context(), region, w.register(region, w.agent(region))); err != nil {
+				t.Fatal(err)
+			}
 		}
 		for hour := range hours {
 			for _, region := range w.names {

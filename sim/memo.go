@@ -3,6 +3,7 @@ package sim
 import (
 	"crypto/ed25519"
 	"crypto/sha256"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"sync"
@@ -37,6 +38,8 @@ type memoCount struct{ Real, Memoised int64 }
 // memo shares the results of computations that every node would do with the same bytes. A key is a hash of everything that the
 // result depends on. Only successful results are stored.
 type memo struct {
+	seeds [2]maphash.Seed // of fingerprints
+
 	statements  cache[statementKey, *attest.Statement]
 	shared      cache[sharedKey, *attest.Statement] // like statements, for data that Share has returned
 	entries     cache[entryKey, *fsm.Entry]
@@ -53,11 +56,14 @@ type memo struct {
 type signatureKey struct {
 	public    [32]byte
 	signature string
-	message   [sha256.Size]byte
+	message   fingerprint
 }
 
 // statementKey identifies a message or an invitation under a federation document.
-type statementKey struct{ document, data [sha256.Size]byte }
+type statementKey struct {
+	document [sha256.Size]byte
+	data     fingerprint
+}
 
 // sharedKey identifies data by its address. Shared data exists only once.
 type sharedKey struct {
@@ -67,12 +73,28 @@ type sharedKey struct {
 }
 
 type entryKey struct {
-	data   [sha256.Size]byte
+	data   fingerprint
 	verify bool
 }
 
+// fingerprint identifies data within one world by 128 bits. It is much faster than SHA-256, and no simulated liar knows the seeds.
+type fingerprint [2]uint64
+
+func (m *memo) fingerprint(data []byte) fingerprint {
+	return fingerprint{maphash.Bytes(m.seeds[0], data), maphash.Bytes(m.seeds[1], data)}
+}
+
+// extend returns the fingerprint of an input after a further part of some kind.
+func (m *memo) extend(input fingerprint, kind string, data []byte) fingerprint {
+	next := struct {
+		input, data fingerprint
+		kind        string
+	}{input, m.fingerprint(data), kind}
+	return fingerprint{maphash.Comparable(m.seeds[0], next), maphash.Comparable(m.seeds[1], next)}
+}
+
 func newMemo() *memo {
-	return &memo{counts: map[string]memoCount{}, ledgers: map[ledgerKey]*sharedLedger{}}
+	return &memo{seeds: [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}, counts: map[string]memoCount{}, ledgers: map[ledgerKey]*sharedLedger{}}
 }
 
 // functions returns the memo for the configuration of a node with the given disk.
@@ -115,7 +137,7 @@ func (m *memo) OpenStatement(data []byte, doc *federation.Document) (*attest.Sta
 	var key statementKey
 	s, known := m.shared.get(address) // saves the hash of a long certificate
 	if !known {
-		key = statementKey{doc.Digest(), sha256.Sum256(data)}
+		key = statementKey{doc.Digest(), m.fingerprint(data)}
 		s, known = m.statements.get(key)
 	}
 	if known {
@@ -136,7 +158,7 @@ func (m *memo) OpenStatement(data []byte, doc *federation.Document) (*attest.Sta
 
 // OpenEntries does the same as [follow.ParseEntries].
 func (m *memo) OpenEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error) {
-	key := func(entry []byte) entryKey { return entryKey{sha256.Sum256(entry), verify} }
+	key := func(entry []byte) entryKey { return entryKey{m.fingerprint(entry), verify} }
 	for _, entry := range entries {
 		e, ok := m.entries.get(key(entry))
 		if !ok {
@@ -172,7 +194,7 @@ func (m *memo) Credential(text []byte, doc *federation.Document) (*p2p.Credentia
 	if doc == nil {
 		return p2p.NewCredential(text, doc)
 	}
-	key := statementKey{doc.Digest(), sha256.Sum256(text)}
+	key := statementKey{doc.Digest(), m.fingerprint(text)}
 	if c, ok := m.invitations.get(key); ok {
 		m.count(memoInvitation, 0, 1)
 		return c, nil
@@ -187,7 +209,7 @@ func (m *memo) Credential(text []byte, doc *federation.Document) (*p2p.Credentia
 
 // Verify does the same as ed25519.Verify.
 func (m *memo) Verify(public [32]byte, message, signature []byte) bool {
-	key := signatureKey{public, string(signature), sha256.Sum256(message)}
+	key := signatureKey{public, string(signature), m.fingerprint(message)}
 	if _, ok := m.signatures.get(key); ok {
 		m.count(memoSignature, 0, 1)
 		return true

@@ -42,12 +42,13 @@ type Plan struct {
 	Liveness time.Duration
 }
 
-// Workload describes the agents' work. They submit proofs to one region for Duration / Certificates, then to the next one.
+// Workload describes the agents' work: whole sessions, trades, and one bad proof in twenty, under the default constitution.
+// They submit proofs to one region for Duration / Certificates, then to the next one.
 type Workload struct {
 	Certificates int           // default: 20. Only this many regions have work.
 	Rate         int           // proofs per virtual second; default: 100
 	Duration     time.Duration // default: a second per certificate, at most a minute
-	Markets      bool          // regions have markets, and owners trade
+	Trading      bool          // every second proof is a trade, instead of every tenth
 }
 
 // Planned is a fault with its times, counted from the beginning of the workload. If Until is zero, the fault lasts until the
@@ -98,6 +99,9 @@ func (p Plan) validate() error {
 // turn returns how long one region receives proofs before the next one does.
 func (p Plan) turn() time.Duration { return p.Work.Duration / time.Duration(p.Work.Certificates) }
 
+// proofs returns the number of proofs that the workload submits.
+func (p Plan) proofs() int { return int(p.Work.Duration.Seconds() * float64(p.Work.Rate)) }
+
 // workers returns the number of regions that have work.
 func (p Plan) workers() int { return min(p.Work.Certificates, p.Config.Regions) }
 
@@ -125,7 +129,7 @@ const (
 )
 
 // quiet reports whether a region has no faults and no competing clients. Without faults, clients compete in the first region only.
-func (p Plan) quiet(number int) bool { return len(p.Faults) == 0 && !p.Work.Markets && number > 0 }
+func (p Plan) quiet(number int) bool { return len(p.Faults) == 0 && number > 0 }
 
 // idle reports whether a region never has work.
 func (p Plan) idle(number int) bool { return len(p.Faults) == 0 && number >= p.workers() }

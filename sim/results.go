@@ -25,14 +25,14 @@ func (r *run) report() *report.Report {
 	rep := &report.Report{Schema: report.Schema, Engine: report.EngineReal, Scenario: r.plan.Name, Seed: cfg.Seed, Nodes: cfg.nodes(),
 		Regions: cfg.Regions, Voters: voters, Members: cfg.nodes() - voters, Routers: r.routers, VirtualSeconds: r.lasted.Seconds(),
 		Violations: len(r.broken), Broken: r.broken, Findings: r.findings, Faults: r.faults, Settings: settings(r.plan), Timeline: r.moments, Events: r.events,
-		Invariants: r.invariants(), Memo: r.memo, Machine: machine()}
+		Invariants: r.invariants(), Gini: r.gini, Memo: r.memo, Machine: machine()}
 	if r.work == nil {
 		return rep // the run ended before the workload
 	}
 	m := r.measure
 	m.fillSkipped()
 	rep.Certificates = m.certificates()
-	rep.Proofs = r.work.counts()
+	r.work.addTo(rep)
 	rep.Traffic = m.report(rep.Nodes, rep.Certificates)
 	spread, everyNode := m.pairs(r.places).summary()
 	rep.Spread, rep.PropagationMS, rep.LimitMS = spread, everyNode.Took, everyNode.Limit.P99
@@ -186,7 +186,7 @@ func (r *run) invariants() (list []report.Invariant) {
 	return list
 }
 
-// settings lists how the run differs from a node started by cmd/bizra.
+// settings lists how the run differs from a node started by `bizra node`.
 func settings(p Plan) (list []report.Setting) {
 	add := func(name, simulated, def, why string) {
 		list = append(list, report.Setting{Name: name, Simulated: simulated, Default: def, Why: why})
@@ -209,11 +209,6 @@ func settings(p Plan) (list []report.Setting) {
 	}
 	add("network, disks, clock", "in memory, in virtual time", "the machine's", "processor time does not count")
 	add("HTTP interface", "off", "on", "agents submit proofs to the node directly")
-	if p.Work.Markets {
-		add("market", "in every region", "as in the document", "the scenario tests it")
-		add("constitution", "no rules, no breaker", "the default's", "rules only cost processor time, and refused trades would count against an agent")
-	} else {
-		add("constitution", "no rules, open registration, no breaker", "the default's", "agents need no operator, and rules only cost processor time")
-	}
+	add("wall clocks", "an hour forward before the workload", "steady", "so that an epoch of each market ends")
 	return list
 }

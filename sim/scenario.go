@@ -35,7 +35,7 @@ type Scenario struct {
 	Large    sizeForm    `yaml:"large"`
 	Settle   duration    `yaml:"settle"`
 	Liveness duration    `yaml:"liveness"`
-	Market   bool        `yaml:"market"` // regions have markets, and owners trade
+	Trading  bool        `yaml:"trading"` // see [Workload]
 	Faults   []faultForm `yaml:"faults"`
 	Expect   Expect      `yaml:"expect"`
 }
@@ -153,7 +153,7 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 	}
 	p := Plan{Name: s.Name, Settle: time.Duration(s.Settle), Liveness: time.Duration(s.Liveness), Expect: s.Expect,
 		Config: Config{Nodes: size.Nodes, Regions: size.Regions, Voters: size.Voters, Seed: s.Seed},
-		Work:   Workload{Certificates: size.Certificates, Rate: size.Rate, Duration: time.Duration(size.Duration), Markets: s.Market}}
+		Work:   Workload{Certificates: size.Certificates, Rate: size.Rate, Duration: time.Duration(size.Duration), Trading: s.Trading}}
 	fail := func(format string, args ...any) (Plan, error) {
 		return Plan{}, fmt.Errorf("scenario %s: "+format, append([]any{s.Name}, args...)...)
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -35,7 +34,7 @@ type ledgerKey struct {
 
 // snapshotKey identifies a snapshot by hashes of its input: entries, seals and documents in their order, and certificates in
 // theirs. Certificates do not affect the rest, so it does not matter between which entries they arrived.
-type snapshotKey struct{ fed, certified [sha256.Size]byte }
+type snapshotKey struct{ fed, certified fingerprint }
 
 // sharedLedger executes one region's ledger for all nodes that hold a copy. Copies with the same input share a snapshot. The
 // first copy that applies new input computes the next snapshot.
@@ -182,17 +181,6 @@ type copyPosition struct {
 	at     *snapshot
 }
 
-// extend returns the key after further input.
-func extend(key [sha256.Size]byte, what string, data ...[]byte) [sha256.Size]byte {
-	h := sha256.New()
-	h.Write(key[:])
-	for _, b := range append([][]byte{[]byte(what)}, data...) {
-		digest := sha256.Sum256(b) // of a fixed length, so that nothing can be read as something else
-		h.Write(digest[:])
-	}
-	return [sha256.Size]byte(h.Sum(nil))
-}
-
 func (c *sharedCopy) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -214,10 +202,10 @@ func (c *sharedCopy) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err err
 func (c *sharedCopy) apply(parsed []*fsm.Entry, entries [][]byte) (err error) {
 	key := c.at.key.fed
 	if c.offered != nil {
-		key = extend(key, "document", c.offered)
+		key = c.ledger.memo.extend(key, "document", c.offered)
 	}
 	for _, e := range entries {
-		key = extend(key, "entry", e)
+		key = c.ledger.memo.extend(key, "entry", e)
 	}
 	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoReexecution, func(m *fsm.Machine) error {
 		if c.offered != nil {
@@ -239,7 +227,7 @@ func (c *sharedCopy) ApplySeal(seal *fsm.Seal) (err error) {
 	if err := c.mount.check(); err != nil {
 		return err
 	}
-	key := extend(c.at.key.fed, "seal", binary.BigEndian.AppendUint64(nil, uint64(seal.Number)), seal.Body()) //nolint:gosec // never negative
+	key := c.ledger.memo.extend(c.at.key.fed, "seal", binary.BigEndian.AppendUint64(seal.Body(), uint64(seal.Number))) //nolint:gosec // never negative
 	c.at, err = c.ledger.advance(c.at, snapshotKey{key, c.at.key.certified}, memoSeal, func(m *fsm.Machine) error { return m.ApplySeal(seal) })
 	return err
 }
@@ -318,7 +306,7 @@ func (s *sharedState) Certify(signed []byte) (err error) {
 	if err := s.mount.check(); err != nil {
 		return err
 	}
-	key := extend(s.at.key.certified, "certificate", signed)
+	key := s.ledger.memo.extend(s.at.key.certified, "certificate", signed)
 	s.at, err = s.ledger.advance(s.at, snapshotKey{s.at.key.fed, key}, memoCertified, func(m *fsm.Machine) error {
 		done, err := m.ApplyCertificate(signed)
 		if err == nil && (!done.Accepted() || done.Repeated) {

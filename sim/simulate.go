@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sim/report"
 )
@@ -22,17 +23,18 @@ const (
 
 // Progress describes how far a run is.
 type Progress struct {
-	Phase            string
-	Virtual, Planned time.Duration // virtual time so far, and the expected total
-	Nodes, NodesUp   int
-	Committed        int
-	Attested         int
+	Phase             string
+	Virtual, Planned  time.Duration // virtual time so far, and the expected total
+	Nodes, NodesUp    int
+	Proofs, Submitted int // as planned, and so far
+	Committed         int
+	Attested          int
 }
 
 // Phases of a run.
 const (
 	PhaseFound  = "founding"    // nodes start and found their regions
-	PhaseSettle = "settling"    // nodes connect
+	PhaseSettle = "settling"    // nodes connect, and operators register the agents
 	PhaseSafety = "working"     // agents submit proofs, and faults happen
 	PhaseLive   = "catching up" // faults have ended; everything committed must be attested
 	PhaseAudit  = "auditing"
@@ -94,6 +96,7 @@ type run struct {
 	seen     int      // violations taken from the auditor so far
 	findings []string // that the plan expects
 	routers  int
+	gini     *float64
 	memo     []report.Memo
 }
 
@@ -102,7 +105,7 @@ func newRun(plan Plan, places *Placement, ended func() error) *run {
 	for _, f := range plan.Faults {
 		r.faults = append(r.faults, report.Fault{Name: f.Fault.Name()})
 	}
-	r.progress = Progress{Phase: PhaseFound, Nodes: plan.Config.nodes()}
+	r.progress = Progress{Phase: PhaseFound, Nodes: plan.Config.nodes(), Proofs: plan.proofs()}
 	return r
 }
 
@@ -122,8 +125,9 @@ func (r *run) inBubble() (err error) {
 	})
 	cfg := r.plan.Config
 	cfg.Tap = func(_, _ peer.ID, proto protocol.ID, data []byte) { r.measure.traffic.tap(proto, data) }
-	if r.plan.Work.Markets {
-		cfg.Change = Markets
+	cfg.Change = func(d *federation.Document) {
+		governed(d)
+		r.plan.Config.Change(d)
 	}
 	cfg.times, cfg.publishing = r.plan.times, r.measure.publishing
 	cfg.started = func() {
@@ -158,11 +162,15 @@ func (r *run) runPhases(ctx context.Context) error {
 	r.update(func(p *Progress) {
 		p.Phase, p.Planned = PhaseSettle, time.Since(r.started)+settle+r.plan.Work.Duration
 	})
-	if err := periodic.Sleep(ctx, settle); err != nil {
+	work, begins := newWork(r.world, r.plan), time.Now().Add(settle)
+	if err := work.prepare(ctx); err != nil {
+		return err
+	}
+	if err := periodic.Sleep(ctx, time.Until(begins)); err != nil {
 		return err
 	}
 	r.measure.begin(r.world)
-	r.work = newWork(r.world, r.plan)
+	r.work = work
 	r.event("the workload begins")
 	r.sample()
 	r.update(func(p *Progress) { p.Phase = PhaseSafety })
@@ -189,8 +197,10 @@ func (r *run) runPhases(ctx context.Context) error {
 			err = nil // the report contains the finding
 		}
 	}
+	var unread error
+	r.gini, unread = r.work.gini()
 	r.memo = r.world.Memo()
-	return err
+	return errors.Join(err, unread)
 }
 
 // safety runs the workload and the faults.
@@ -312,7 +322,9 @@ func (r *run) sample() {
 	up, proofs := r.world.running(), r.work.counts()
 	r.moments = append(r.moments, report.Moment{At: r.elapsed().Seconds(), NodesUp: up, Submitted: proofs.Submitted, Committed: proofs.Committed,
 		Attested: proofs.Attested, Messages: r.measure.traffic.messages()})
-	r.update(func(p *Progress) { p.NodesUp, p.Committed, p.Attested = up, proofs.Committed, proofs.Attested })
+	r.update(func(p *Progress) {
+		p.NodesUp, p.Submitted, p.Committed, p.Attested = up, proofs.Submitted, proofs.Committed, proofs.Attested
+	})
 }
 
 // running returns the number of running nodes.

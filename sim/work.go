@@ -35,9 +35,17 @@ func (w *World) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
 	return o.Receipt, nil
 }
 
-// open submits a proof that opens a session.
+// open submits a proof that opens a session. If the ledger does not know the agent, the operator registers it.
 func (w *World) open(ctx context.Context, n *Node, session string, change ...func(*pci.Draft)) (submit.Decided, error) {
-	return n.submit(ctx, w.opening(n.Region, session, change...))
+	proof := w.opening(n.Region, session, change...)
+	o, err := n.submit(ctx, proof)
+	if err != nil || o.Receipt.Code != pci.RejectRoleViolation || o.Receipt.HasEntry {
+		return o, err
+	}
+	if err := refusal(n.submit(ctx, w.register(n.Region, w.agent(n.Region)).Canonical())); err != nil {
+		return o, fmt.Errorf("register an agent: %w", err)
+	}
+	return n.submit(ctx, proof)
 }
 
 func (n *Node) submit(ctx context.Context, proof []byte) (submit.Decided, error) {
@@ -65,31 +73,20 @@ func refusal(o submit.Decided, err error) error {
 	return nil
 }
 
-// agent returns the agent that signs a region's proofs.
+// agent returns the agent that signs the proofs of [World.Submit] in a region.
 func (w *World) agent(region string) *testfed.Sender {
-	agent := w.agents[region]
-	if agent == nil {
-		agent = w.Fed.Agent("agent-of-"+region, 0)
-		agent.Key = testfed.Key(w.cfg.keyLabel("agent-of-" + region))
-		w.agents[region] = agent
+	if w.agents[region] == nil {
+		w.agents[region] = w.newAgent("agent-of-" + region)
 	}
+	return w.agents[region]
+}
+
+// newAgent returns an agent whose key depends on the seed.
+func (w *World) newAgent(id string) *testfed.Sender {
+	agent := w.Fed.Agent(id, 0)
+	agent.Key = testfed.Key(w.cfg.keyLabel(id))
 	return agent
 }
-
-// registerAgents makes the operators register the regions' agents, unless registration is open.
-func (w *World) registerAgents(ctx context.Context) error {
-	if w.openRegistration() {
-		return nil
-	}
-	for _, region := range w.names {
-		if err := w.submitOwn(ctx, region, w.register(region, w.agent(region))); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (w *World) openRegistration() bool { return w.Fed.Document.Constitution.Limits.OpenRegistration }
 
 // register signs the operator's proof that registers an agent.
 func (w *World) register(region string, agent *testfed.Sender) (proof *pci.Envelope) {
@@ -112,14 +109,6 @@ func (w *World) byOperator(region string, sign func(*testfed.Sender)) {
 
 // wallMillis returns the time on an agent's wall clock in Unix milliseconds.
 func (w *World) wallMillis() int64 { return time.Now().Add(time.Duration(w.leapt.Load())).UnixMilli() }
-
-// submitOwn submits a proof to a region's first voter, which must accept it.
-func (w *World) submitOwn(ctx context.Context, region string, proof *pci.Envelope) error {
-	if err := refusal(w.Voters(region)[0].submit(ctx, proof.Canonical())); err != nil {
-		return fmt.Errorf("sim: submit %s to %s: %w", proof.Payload.Action, region, err)
-	}
-	return nil
-}
 
 // opening returns a signed proof that opens a session.
 func (w *World) opening(region, session string, change ...func(*pci.Draft)) []byte {

@@ -2,98 +2,195 @@ package sim
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/report"
 )
 
-// receiptTimeout is how long an agent waits for its receipt, in virtual time.
-const receiptTimeout = 10 * time.Second
+const (
+	receiptTimeout = 10 * time.Second // how long an agent waits for its receipt, in virtual time
+
+	// One proof in this many is a bad one, or a trade. The others belong to sessions.
+	badEvery         = 20
+	tradeEvery       = 10
+	tradeEveryMarket = 2 // with [Workload.Trading]
+
+	// clockErrorMax is how wrong a region's clock may be without an effect on the gates. It is half of their window for timestamps.
+	clockErrorMax = time.Minute
+)
+
+// governed gives a federation the default constitution, and each region a market.
+func governed(d *federation.Document) {
+	testfed.DefaultRules(d)
+	testfed.Market(d)
+}
 
 // work runs the workload.
 type work struct {
-	world *World
-	plan  Plan
-	draw  *rand.Rand
-	trade *trade         // nil without markets
-	wg    sync.WaitGroup // pending submissions
-	count int            // proofs signed
+	world       *World
+	plan        Plan
+	draw        *rand.Rand
+	clocksWrong bool           // the plan sets clocks wrong by more than clockErrorMax
+	wg          sync.WaitGroup // pending submissions
 
-	mu     sync.Mutex
-	proofs report.Proofs
-	open   int // pending submissions
-	acked  []timedProof
+	mu      sync.Mutex // guards the fields below, and the crews
+	crews   []*crew    // of the regions that have work
+	proofs  report.Proofs
+	refused map[string]int // by gate
+	judged  int            // valid transitions with an answer
+	passed  int            // those of them that passed FATE
+	open    int            // pending submissions
+	acked   []timedProof
+	second  time.Duration  // of the workload, in which the last proof was submitted
+	working map[*crew]bool // that received a proof in that second
+	atOnce  []int          // number of regions that received a proof, for each second with a proof
 }
 
 // timedProof is an acknowledged proof of the workload.
 type timedProof struct {
 	acknowledged
+	purpose   purpose
 	submitted time.Time
 	took      time.Duration // until the receipt
 }
 
 func newWork(w *World, p Plan) *work {
-	k := &work{world: w, plan: p, draw: rand.New(rand.NewPCG(p.Config.Seed, 1))} //nolint:gosec // not a secret
-	if w.markets() {
-		k.trade = newTrade(w, k.draw)
+	k := &work{world: w, plan: p, draw: rand.New(rand.NewPCG(p.Config.Seed, 1)), refused: map[string]int{}} //nolint:gosec // not a secret
+	k.clocksWrong = slices.ContainsFunc(p.Faults, func(f Planned) bool {
+		return f.Fault.Name() == "clock-skew" && f.Fault.cfg.Delay.Abs() > clockErrorMax
+	})
+	for _, g := range gates() {
+		k.refused[g.name] = 0
+	}
+	for _, region := range w.names[:p.workers()] {
+		k.crews = append(k.crews, newCrew(w, region, p.proofs()/p.workers(), k.draw.Uint64()))
 	}
 	return k
 }
 
-// sessionEvery determines the share of proofs that open a session in regions with markets: one in sessionEvery.
-const sessionEvery = 8
-
-// next signs a region's next proof.
-func (k *work) next(region string) []byte {
-	if k.trade != nil && k.count%sessionEvery != 0 {
-		return k.trade.next(region).Canonical()
+// prepare registers the agents and gives them licences. These proofs are not counted. Then all wall clocks leap forward, so that
+// the first proof of a region ends an epoch of its market.
+func (k *work) prepare(ctx context.Context) error {
+	errs := make([]error, len(k.crews))
+	for i, c := range k.crews {
+		k.wg.Go(func() { errs[i] = c.prepare(ctx) })
 	}
-	return k.world.opening(region, fmt.Sprintf("w%d", k.count))
+	k.wg.Wait()
+	k.world.leap(market.EpochMillis * time.Millisecond)
+	return errors.Join(errs...)
 }
 
 // submit submits one proof to a running node of the region whose turn it is.
 func (k *work) submit(ctx context.Context, at time.Duration) {
-	turn := int(at / k.plan.turn())
-	region := k.world.names[turn%k.plan.workers()]
-	up := k.world.runningIn(region)
+	c := k.crews[int(at/k.plan.turn())%len(k.crews)]
+	up := k.world.runningIn(c.region)
 	if len(up) == 0 {
 		return
 	}
 	n := up[k.draw.IntN(len(up))]
-	k.count++
-	proof := k.next(region)
 	running, submitted := n.Running(), time.Now()
 	k.mu.Lock()
+	defer k.mu.Unlock()
 	k.proofs.Submitted++
 	k.open++
-	k.mu.Unlock()
+	k.countRegion(c, at)
+	j := k.next(c)
+	if j.pending == nil {
+		j.pending = j.script.next()
+	}
+	raw := j.pending.raw
 	k.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, receiptTimeout)
 		defer cancel()
-		outcomes, err := running.Submit(ctx, [][]byte{proof})
-		k.answered(n, submitted, outcomes, err)
+		outcomes, err := running.Submit(ctx, [][]byte{raw})
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		k.open--
+		if err != nil {
+			k.proofs.Failed++
+			c.urgent.push(j) // the same bytes again, so that the proof takes effect only once
+			return
+		}
+		k.answered(n, j.pending, submitted, &outcomes[0])
+		c.decided(j, &outcomes[0])
 	})
 }
 
-func (k *work) answered(n *Node, submitted time.Time, outcomes []submit.Decided, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.open--
-	switch {
-	case err != nil || n.liar.Load() != nil: // a liar's receipts mean nothing
-		k.proofs.Failed++
-	case outcomes[0].Reject != nil, !outcomes[0].Receipt.Accepted():
-		k.proofs.Refused++
-	default:
-		k.proofs.Committed++
-		x := acknowledged{n.Region, outcomes[0].Receipt.Index, outcomes[0].Receipt.Digest}
-		k.acked = append(k.acked, timedProof{x, submitted, time.Since(submitted)})
-		k.world.Auditor.acknowledged(x)
+// next returns the job that sends a region's next proof.
+func (k *work) next(c *crew) *job {
+	if j := c.urgent.pop(); j != nil {
+		return j
 	}
+	if k.proofs.Bad < (k.proofs.Submitted+badEvery/2)/badEvery {
+		all := gates()
+		for i := range all { // the gates take turns; one that cannot be tried now is left out
+			if j := c.offend(&all[(k.proofs.Bad+i)%len(all)], k.clocksWrong); j != nil {
+				k.proofs.Bad++
+				return j
+			}
+		}
+	}
+	every := tradeEvery
+	if k.plan.Work.Trading {
+		every = tradeEveryMarket
+	}
+	if k.proofs.Submitted%every == every-1 && c.licensed() {
+		if j := c.trades.pop(); j != nil {
+			return j
+		}
+	}
+	return c.session()
+}
+
+// answered counts an answer, and lets the auditor check it.
+func (k *work) answered(n *Node, p *proof, submitted time.Time, o *submit.Decided) {
+	by := refusedBy(o)
+	if n.liar.Load() != nil || k.tooLate(p, o) { // a liar's receipts mean nothing
+		k.proofs.Failed++
+		return
+	}
+	k.world.Auditor.decided(n.Region, p, o)
+	r := &o.Receipt
+	if p.gate == "" && p.purpose.transition() {
+		k.judged++
+		if r.Fate != nil && r.Fate.Passed {
+			k.passed++
+		}
+	}
+	if by != "" {
+		k.proofs.Refused++
+		k.refused[by]++
+		return
+	}
+	k.acked = append(k.acked, timedProof{acknowledged{n.Region, r.Index, r.Digest}, p.purpose, submitted, time.Since(submitted)})
+}
+
+// tooLate reports whether a proof was refused for its timestamp because of a fault: it was delayed, or clocks have changed.
+func (k *work) tooLate(p *proof, o *submit.Decided) bool {
+	code := o.Receipt.Code
+	if p.gate == gateTimestamp || code != pci.RejectTimestampStale && code != pci.RejectTimestampFuture {
+		return false
+	}
+	return k.clocksWrong || k.world.wallMillis()-p.signedMillis > clockErrorMax.Milliseconds()
+}
+
+// countRegion records that a region receives a proof.
+func (k *work) countRegion(c *crew, at time.Duration) {
+	if second := at.Truncate(time.Second); k.working == nil || second != k.second {
+		k.second, k.working, k.atOnce = second, map[*crew]bool{}, append(k.atOnce, 0)
+	}
+	k.working[c], c.worked = true, true
+	k.atOnce[len(k.atOnce)-1] = len(k.working)
 }
 
 func (k *work) idle() bool {
@@ -108,15 +205,54 @@ func (k *work) counts() report.Proofs {
 	defer k.mu.Unlock()
 	p := k.proofs
 	certified := map[string]int64{}
-	for _, x := range k.acked {
+	for i := range k.acked {
+		x := &k.acked[i]
+		if k.world.lies(x.region) { // its earlier receipts are worthless, too
+			p.Failed++
+			continue
+		}
+		x.purpose.count(&p)
 		if _, known := certified[x.region]; !known {
 			certified[x.region] = k.world.Auditor.Certified(x.region)
 		}
-		if k.world.lies(x.region) { // its earlier receipts are worthless, too
-			p.Committed, p.Failed = p.Committed-1, p.Failed+1
-		} else if x.index < certified[x.region] {
+		if x.index < certified[x.region] {
 			p.Attested++
 		}
 	}
 	return p
+}
+
+// addTo adds the workload's figures to a report. All submissions must have ended.
+func (k *work) addTo(r *report.Report) {
+	r.Proofs, r.RefusedByGate = k.counts(), k.refused
+	if k.judged > 0 {
+		r.FatePassRate = new(float64(k.passed) / float64(k.judged))
+	}
+	for _, c := range k.crews {
+		if c.worked {
+			r.Working.Regions++
+		}
+	}
+	slices.Sort(k.atOnce)
+	r.Working.AtOnce = report.Rank(k.atOnce, 0.5)
+	r.Working.Share = float64(r.Working.AtOnce) / float64(r.Regions)
+}
+
+// gini returns the highest Gini coefficient among the markets of honest regions that have accepted a proof of the workload, or
+// nil if there is none.
+func (k *work) gini() (highest *float64, err error) {
+	for _, c := range k.crews {
+		leader := k.world.Leader(c.region)
+		if c.recent == nil || leader == nil || k.world.lies(c.region) {
+			continue
+		}
+		err = errors.Join(err, leader.read(func(v *fsm.View) error {
+			s, err := v.Market()
+			if err == nil && (highest == nil || s.Gini.Float64() > *highest) {
+				highest = new(s.Gini.Float64())
+			}
+			return err
+		}))
+	}
+	return highest, err
 }

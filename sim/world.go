@@ -90,10 +90,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 		}
 		cfg.started()
 	}
-	if err = w.Await(ctx, "every region to be founded and its nodes to be ready", w.allReady()); err == nil {
-		err = w.registerAgents(ctx)
-	}
-	return w, err
+	return w, w.Await(ctx, "every region to be founded and its nodes to be ready", w.allReady())
 }
 
 // documentOf returns the version of the federation document that a certificate names, or the newest if there is no such version.

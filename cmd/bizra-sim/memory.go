@@ -12,7 +12,7 @@ import (
 const (
 	collectAtPercent   = 400
 	memoryLeastBytes   = 4 << 30
-	memoryPerNodeBytes = 352 << 10
+	memoryPerNodeBytes = 364 << 10
 	memoryPerCopyBytes = 10 << 10 // for each node and certificate
 )
 

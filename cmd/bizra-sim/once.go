@@ -15,6 +15,9 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
+// nodesSlow is the size from which a run begins with a warning.
+const nodesSlow = 3000
+
 // once runs the simulation in this process.
 func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 	plan, err := s.planned()
@@ -22,6 +25,9 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 		return nil, err
 	}
 	tune(plan)
+	if nodes := plan.Config.Nodes; nodes >= nodesSlow {
+		s.notef(cmd, "Simulating %d nodes takes minutes and gigabytes of memory; --nodes 400 takes seconds.\nCtrl-C ends the run and prints the results so far.", nodes)
+	}
 	bar := newBar(cmd.ErrOrStderr())
 	dog := sim.NewWatchdog(s.stall, func(dump []byte) {
 		// A synctest bubble in which time has stopped cannot be ended in any other way.
@@ -65,10 +71,9 @@ func newBar(w io.Writer) *bar {
 }
 
 func (b *bar) show(p sim.Progress) {
-	text := fmt.Sprintf("%-11s %.1fs, %s wall · %d up", p.Phase, p.Virtual.Seconds(), time.Since(b.began).Round(time.Second), p.NodesUp)
+	text := fmt.Sprintf("%5s  %s: %s", time.Since(b.began).Round(time.Second), p.Phase, doing(p))
 	done, all := p.NodesUp, p.Nodes
 	if p.Planned > 0 {
-		text += fmt.Sprintf(" · %d proofs · %d attested", p.Committed, p.Attested)
 		done, all = int(p.Virtual/time.Millisecond), int(p.Planned/time.Millisecond)
 	}
 	if b.bar == nil {
@@ -81,6 +86,24 @@ func (b *bar) show(p sim.Progress) {
 	b.bar.Describe(text)
 	b.bar.ChangeMax(max(1, all))
 	_ = b.bar.Set(min(done, max(1, all)-1)) // an error of the terminal does not matter
+}
+
+// doing says what a run does in its current phase.
+func doing(p sim.Progress) string {
+	switch p.Phase {
+	case sim.PhaseFound:
+		if p.NodesUp < p.Nodes {
+			return fmt.Sprintf("%d of %d nodes have started", p.NodesUp, p.Nodes)
+		}
+		return "regions elect their leaders"
+	case sim.PhaseSettle:
+		return "nodes connect, agents get licences"
+	case sim.PhaseAudit:
+		return "checking the ledgers of all nodes"
+	case sim.PhaseClose:
+		return "nodes stop"
+	}
+	return fmt.Sprintf("%d of %d proofs sent, %d attested", p.Submitted, p.Proofs, p.Attested)
 }
 
 func (b *bar) clear() {

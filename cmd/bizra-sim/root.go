@@ -54,18 +54,20 @@ func newRootCommand() *cobra.Command {
 	s := &settings{}
 	root := &cobra.Command{Use: "bizra-sim", Short: "Simulate a whole federation in one process",
 		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with the latencies
-between 33 cloud regions. Agents submit proofs while a scenario makes nodes crash, links fail or regions lie.
-Every promise of the system is checked, and the report shows the results.
+between 33 cloud regions. Agents run whole sessions under the default constitution: each step passes the rules,
+FATE and a budget, and tool calls use licences from the region's market. One proof in twenty is made to fail one gate.
+A scenario also makes nodes crash, links fail or regions lie. An auditor checks the promises of the system, and the
+report shows the results. A promise that the run had no occasion to check reads "not checked".
 
 Without flags, it simulates 10,000 nodes in 100 regions with 5 voters each, 100 proofs a second and
-20 certificates. This takes minutes and some gigabytes of memory.
+20 certificates: 20 regions receive proofs, one after the other. This takes minutes and 5.5 GiB of memory.
 
-Exit codes: 0 every promise held; 1 a promise was broken, or the run failed or was interrupted; 2 invalid arguments.
+Exit codes: 0 no promise was broken; 1 a promise was broken, or the run failed or was interrupted; 2 invalid arguments.
 Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
 		Example: `  bizra-sim --nodes 10000                      # the default; takes minutes
   bizra-sim --nodes 400 --certificates 8       # takes seconds
   bizra-sim --nodes 1000 --runs 5              # shows how much the figures vary
-  bizra-sim --nodes 400 --json | jq .propagation_ms
+  bizra-sim --nodes 400 --json | jq '{refused_by_gate, fate_pass_rate, gini, propagation_ms}'
   bizra-sim --nodes 400 --seed 7 --html spread.html --csv spread.csv
   bizra-sim --scenario leader-churn            # list them with: bizra-sim scenarios
   bizra-sim --swarm --seed 7                   # a small random federation with random faults

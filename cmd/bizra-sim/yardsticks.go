@@ -26,11 +26,11 @@ type yardstickRun struct {
 const growthName = "growth"
 
 func yardstickRuns() []yardstickRun {
-	small := report.Bounds{WallSeconds: 120, WallMoonshot: 60, GiB: 5, GiBMoonshot: 3}
+	small := report.Bounds{WallSeconds: 135, WallMoonshot: 60, GiB: 5.5, GiBMoonshot: 3}
 	return []yardstickRun{
 		{name: "20", nodes: 10_000, certificates: 20, bounds: small},
 		{name: "minute", nodes: 10_000, certificates: 20, work: time.Minute, bounds: small},
-		{name: "100", nodes: 10_000, certificates: 100, bounds: report.Bounds{WallSeconds: 300}},
+		{name: "100", nodes: 10_000, certificates: 100, bounds: report.Bounds{WallSeconds: 315}},
 		{name: "30000", nodes: 30_000, certificates: 20, bounds: report.Bounds{GiB: 16}},
 	}
 }

@@ -3,6 +3,8 @@ package report
 import (
 	"encoding/csv"
 	"io"
+	"maps"
+	"slices"
 	"strconv"
 )
 
@@ -27,11 +29,7 @@ func (r *Report) figures() (list [][]string) {
 	add("regions", "", float64(r.Regions))
 	add("certificates", "", float64(r.Certificates))
 	add("violations", "", float64(r.Violations))
-	add("proofs", "submitted", float64(r.Proofs.Submitted))
-	add("proofs", "committed", float64(r.Proofs.Committed))
-	add("proofs", "attested", float64(r.Proofs.Attested))
-	add("proofs", "refused", float64(r.Proofs.Refused))
-	add("proofs", "failed", float64(r.Proofs.Failed))
+	r.workFigures(add)
 	for _, t := range r.Timings {
 		for _, q := range []struct {
 			of     string
@@ -84,4 +82,31 @@ func (r *Report) figures() (list [][]string) {
 		}
 	}
 	return list
+}
+
+// workFigures adds the figures of the workload.
+func (r *Report) workFigures(add func(measure, of string, value float64)) {
+	p := r.Proofs
+	add("proofs", "submitted", float64(p.Submitted))
+	add("proofs", "committed", float64(p.Committed))
+	add("proofs", "attested", float64(p.Attested))
+	add("proofs", "refused", float64(p.Refused))
+	add("proofs", "failed", float64(p.Failed))
+	add("proofs", "bad", float64(p.Bad))
+	add("proofs", "transitions", float64(p.Transitions))
+	add("proofs", "licensed", float64(p.Licensed))
+	add("proofs", "sessions", float64(p.Sessions))
+	add("proofs", "trades", float64(p.Trades))
+	for _, gate := range slices.Sorted(maps.Keys(r.RefusedByGate)) {
+		add("refused_by_gate", gate, float64(r.RefusedByGate[gate]))
+	}
+	if r.FatePassRate != nil {
+		add("fate_pass_rate", "", *r.FatePassRate)
+	}
+	if r.Gini != nil {
+		add("gini", "", *r.Gini)
+	}
+	add("regions_working", "at_some_time", float64(r.Working.Regions))
+	add("regions_working", "at_once", float64(r.Working.AtOnce))
+	add("regions_working", "share_at_once", r.Working.Share)
 }

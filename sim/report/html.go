@@ -49,12 +49,15 @@ type drawn struct {
 	Colours map[string]string
 	Checks  int // of all promises
 
+	FateText, GiniText string
+
 	SpreadPlot, CertificatePlot, TimelinePlot, NodesPlot template.HTML
 	CostPlots                                            []CostPlot
 }
 
 func (r *Report) drawn() (*drawn, error) {
 	d := &drawn{Report: r, Colours: map[string]string{"measure": measureHex, "limit": limitHex, "good": goodHex, "warm": warmHex, "bad": badHex}}
+	d.FateText, d.GiniText = r.fatePassRate(), r.gini()
 	for _, i := range r.Invariants {
 		d.Checks += i.Checks
 	}

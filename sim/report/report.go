@@ -1,6 +1,7 @@
 package report
 
 import (
+	"encoding/json"
 	"math"
 	"slices"
 	"time"
@@ -32,7 +33,14 @@ type Report struct {
 	LimitMS       float64   `json:"limit_ms"`       // lowest possible 99th percentile, along the fastest paths
 	Ratio         float64   `json:"ratio"`          // 99th percentile of PropagationMS / LimitMS
 
-	Proofs  Proofs   `json:"proofs"`
+	Proofs        Proofs         `json:"proofs"`
+	RefusedByGate map[string]int `json:"refused_by_gate"`
+	// FatePassRate is the share, from 0 to 1, of the transitions that were meant to pass and did pass FATE; nil without any.
+	FatePassRate *float64 `json:"fate_pass_rate"`
+	// Gini is the highest Gini coefficient at the end among the markets of the regions that had work; nil without any.
+	Gini    *float64 `json:"gini"`
+	Working Working  `json:"regions_working"`
+
 	Timings []Timing `json:"timings"`
 	Spread  Spread   `json:"spread"`
 	Traffic Traffic  `json:"traffic"`
@@ -102,7 +110,21 @@ type Proofs struct {
 	Committed int `json:"committed"` // acknowledged by their region
 	Attested  int `json:"attested"`  // committed and covered by a certificate
 	Refused   int `json:"refused"`   // by a gate
-	Failed    int `json:"failed"`    // no answer in time
+	Failed    int `json:"failed"`    // no answer in time; the agent then submits it again
+	Bad       int `json:"bad"`       // made to fail one gate
+
+	// Of the committed proofs.
+	Transitions int `json:"transitions"`
+	Licensed    int `json:"licensed"` // transitions that used a licence
+	Sessions    int `json:"sessions"` // transitions that ended a session
+	Trades      int `json:"trades"`
+}
+
+// Working says how many regions had work.
+type Working struct {
+	Regions int     `json:"at_some_time"`
+	AtOnce  int     `json:"at_once"`       // median number that received proofs within one virtual second
+	Share   float64 `json:"share_at_once"` // AtOnce as a share of all regions, from 0 to 1
 }
 
 // Timing compares measured times with the lowest possible ones.
@@ -179,11 +201,48 @@ type Violation struct {
 	Last      []Event `json:"last"` // before the violation; times count from the start of the run
 }
 
-// Invariant is a promise that was checked.
+// Invariant is a promise, and how often it was checked. Its JSON also has the member status.
 type Invariant struct {
 	Name       string `json:"name"`
 	Checks     int    `json:"checks"`
 	Violations int    `json:"violations"`
+}
+
+// Statuses of a promise.
+const (
+	StatusHeld       = "held"
+	StatusBroken     = "broken"
+	StatusNotChecked = "not checked"
+)
+
+// Status returns one of the statuses. A promise without checks has not held.
+func (i Invariant) Status() string {
+	switch {
+	case i.Violations > 0:
+		return StatusBroken
+	case i.Checks == 0:
+		return StatusNotChecked
+	}
+	return StatusHeld
+}
+
+// MarshalJSON implements json.Marshaler.
+func (i Invariant) MarshalJSON() ([]byte, error) {
+	type fields Invariant
+	return json.Marshal(struct {
+		fields
+		Status string `json:"status"`
+	}{fields(i), i.Status()})
+}
+
+// Count returns the number of promises with a status.
+func (r *Report) Count(status string) (n int) {
+	for _, i := range r.Invariants {
+		if i.Status() == status {
+			n++
+		}
+	}
+	return n
 }
 
 // Fault is an injected fault.
@@ -195,7 +254,7 @@ type Fault struct {
 	Until      float64 `json:"until_seconds"`
 }
 
-// Setting is a setting that differs from that of a node started by cmd/bizra.
+// Setting is a setting that differs from that of a node started by `bizra node`.
 type Setting struct {
 	Name      string `json:"name"`
 	Simulated string `json:"simulated"`

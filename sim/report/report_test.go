@@ -19,7 +19,8 @@ import (
 func full() *Report {
 	r := &Report{Schema: Schema, Engine: EngineReal, Scenario: "a <b>bold</b> scenario", Seed: 7, Nodes: 10_000, Regions: 100, Voters: 500, Members: 9500,
 		Routers: 10_000, Certificates: 20, PropagationMS: Quantiles{80, 120, 140, 180}, LimitMS: 130, Ratio: 1.08,
-		Proofs:         Proofs{Submitted: 2000, Committed: 1999, Attested: 1999, Refused: 1},
+		Proofs:        Proofs{Submitted: 2000, Committed: 1999, Attested: 1999, Refused: 1, Bad: 1, Transitions: 1600, Licensed: 360, Sessions: 170, Trades: 200},
+		RefusedByGate: map[string]int{"budget": 1, "fate": 0}, FatePassRate: new(0.995), Gini: new(0.312), Working: Working{Regions: 20, AtOnce: 1, Share: 0.01},
 		VirtualSeconds: 40, WallSeconds: 100.5, CPUSeconds: 190, PeakRSSBytes: 4 << 30, GoroutinesMax: 400_000,
 		Phases:     []Phase{{"founding", 20, 38}, {"settling", 30.5, 60}, {"working", 50, 92}},
 		Machine:    Machine{CPUs: 2, Model: "A Processor Of Some Name", Memory: 16 << 30, Go: "go1.26", OS: "linux", Arch: "amd64"},
@@ -61,7 +62,8 @@ func TestTable(t *testing.T) {
 		}
 	}
 	for _, want := range []string{"10,000 (10,000 running GossipSub routers)", "2,000 submitted, 1,999 committed", "199,980 reused", "took effect 3 times",
-		"took no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 promises broken", "begins: halves", "r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30 %"} {
+		"took no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 promises broken", "begins: halves", "r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30 %",
+		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions"} {
 		if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {
 			t.Errorf("the table lacks %q:\n%s", want, b.String())
 		}
@@ -96,6 +98,37 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
+// TestNotChecked checks that no format says of a promise without checks that it held.
+func TestNotChecked(t *testing.T) {
+	t.Parallel()
+	r := &Report{Invariants: []Invariant{{Name: "credits conserved"}}}
+	asJSON := func(w io.Writer) error { return json.NewEncoder(w).Encode(r) }
+	for format, c := range map[string]struct {
+		write func(io.Writer) error
+		want  []string
+	}{
+		"text": {r.Table, []string{"credits conserved not checked", "0 promises held, 1 not checked", "pass rate: not measured", "Gini not measured"}},
+		"HTML": {r.HTML, []string{"<td>not checked</td>", "no violations; 1 not checked", "<b>not measured</b>"}},
+		"JSON": {asJSON, []string{`"checks":0,"violations":0,"status":"not checked"`, `"fate_pass_rate":null`, `"gini":null`}},
+	} {
+		var b bytes.Buffer
+		if err := c.write(&b); err != nil {
+			t.Fatal(err)
+		}
+		text := strings.Join(strings.Fields(b.String()), " ")
+		for _, want := range c.want {
+			if !strings.Contains(text, want) {
+				t.Errorf("%s lacks %q:\n%s", format, want, text)
+			}
+		}
+		for _, bad := range []string{"checks held", "every promise held", ">held<", `"status":"held"`} {
+			if strings.Contains(text, bad) {
+				t.Errorf("%s has %q", format, bad)
+			}
+		}
+	}
+}
+
 // TestHTML checks that the page is a single file, loads nothing else, has every plot and escapes all text.
 func TestHTML(t *testing.T) {
 	t.Parallel()
@@ -114,6 +147,11 @@ func TestHTML(t *testing.T) {
 	page := b.String()
 	if n := strings.Count(page, "<svg"); n != 8 {
 		t.Errorf("%d plots, want 8", n)
+	}
+	for _, want := range []string{"<b>99.50 %</b>", "<b>0.312</b>", "worked at once: 1 of 100", `<td>budget</td><td class="n">1</td>`} {
+		if !strings.Contains(page, want) {
+			t.Errorf("the page lacks %q", want)
+		}
 	}
 	for _, bad := range []string{"<b>bold", "src=", "<link", "@import", "url(", "NaN", "Inf"} {
 		if strings.Contains(page, bad) {
@@ -162,7 +200,8 @@ func TestJSON(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, want := range map[string]string{"schema": `"bizra-sim/1"`, "nodes": "10000", "regions": "100", "voters": "500", "certificates": "20",
-		"propagation_ms": `{"p50":80,"p90":120,"p99":140,"max":180}`, "limit_ms": "130", "ratio": "1.08", "wall_seconds": "100.5", "peak_rss_bytes": "4294967296", "violations": "1"} {
+		"propagation_ms": `{"p50":80,"p90":120,"p99":140,"max":180}`, "limit_ms": "130", "ratio": "1.08", "wall_seconds": "100.5", "peak_rss_bytes": "4294967296", "violations": "1",
+		"refused_by_gate": `{"budget":1,"fate":0}`, "fate_pass_rate": "0.995", "gini": "0.312", "regions_working": `{"at_some_time":20,"at_once":1,"share_at_once":0.01}`} {
 		if string(v[name]) != want {
 			t.Errorf("%s is %s, want %s", name, v[name], want)
 		}
@@ -241,6 +280,12 @@ func TestYardsticks(t *testing.T) {
 		missed string
 	}{
 		"good":        {func(*Report) {}, ""},
+		"unchecked":   {func(r *Report) { r.Invariants = []Invariant{{}} }, "promises that were not checked"},
+		"easy":        {func(r *Report) { r.Proofs.Transitions = 1399 }, "committed transitions"},
+		"refusing":    {func(r *Report) { r.FatePassRate = new(0.989) }, "FATE"},
+		"no FATE":     {func(r *Report) { r.FatePassRate = nil }, "FATE"},
+		"unequal":     {func(r *Report) { r.Gini = new(0.351) }, "Gini"},
+		"no market":   {func(r *Report) { r.Gini = nil }, "Gini"},
 		"slow":        {func(r *Report) { r.WallSeconds = 121 }, "wall"},
 		"large":       {func(r *Report) { r.PeakRSSBytes = 5<<30 + 1<<20 }, "peak memory"},
 		"late":        {func(r *Report) { r.Spread.NearLate = 1 }, "near pairs"},

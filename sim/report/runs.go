@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/text/language"
 	"golang.org/x/text/message"
+
+	"github.com/bizra/bizra/fsm/market"
 )
 
 // Runs compares several runs of a plan with different seeds.
@@ -108,6 +110,13 @@ const (
 	certificateMost = 1.3 // times the limit: the round trip that completes a quorum, and two commits
 )
 
+// Bounds for the workload.
+const (
+	transitionsLeast = 70 // % of the submitted proofs are committed transitions
+	fatePassLeast    = 99 // % of the transitions that were meant to pass
+	giniMost         = market.GiniLimitPercent / 100.0
+)
+
 // Bounds limits the cost of a run; 0: no limit.
 type Bounds struct {
 	WallSeconds, WallMoonshot float64
@@ -126,6 +135,10 @@ func Measure(of string, r *Report, b Bounds) (list []Yardstick) {
 		violations = max(1, violations)
 	}
 	add(Yardstick{Name: "violations, or 1 if the run failed", Measured: violations})
+	add(Yardstick{Name: "promises that were not checked", Measured: float64(r.Count(StatusNotChecked))})
+	add(Yardstick{Name: "committed transitions, % of all proofs", Measured: 100 * float64(r.Proofs.Transitions) / float64(max(1, r.Proofs.Submitted)), Bound: transitionsLeast, AtLeast: true})
+	add(Yardstick{Name: "FATE pass rate, %", Measured: 100 * *cmp.Or(r.FatePassRate, new(0.0)), Bound: fatePassLeast, AtLeast: true})
+	add(Yardstick{Name: "Gini coefficient, or 1 if not measured", Measured: *cmp.Or(r.Gini, new(1.0)), Bound: giniMost})
 	if b.WallSeconds > 0 {
 		add(Yardstick{Name: "wall, s", Measured: r.WallSeconds, Bound: b.WallSeconds, Moonshot: b.WallMoonshot})
 	}

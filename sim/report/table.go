@@ -2,8 +2,11 @@ package report
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,6 +28,7 @@ type table struct {
 func (r *Report) Table(w io.Writer) error {
 	t := &table{p: message.NewPrinter(language.English)}
 	t.head(r)
+	t.work(r)
 	t.times(r)
 	t.spread(r)
 	t.costs(r)
@@ -74,8 +78,40 @@ func (t *table) head(r *Report) {
 	t.section("scenario", "%s, seed %s, engine %s", r.Scenario, fmt.Sprint(r.Seed), r.Engine)
 	t.section("machine", "%d\u00a0× %s, %s, %s %s/%s", r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), size(r.Machine.Memory), r.Machine.Go, r.Machine.OS, r.Machine.Arch)
 	t.section("nodes", "%d (%d running GossipSub routers) in %d regions; %d voters, %d members", r.Nodes, r.Routers, r.Regions, r.Voters, r.Members)
-	t.section("proofs", "%d submitted, %d committed, %d attested, %d refused, %d without an answer; %d certificates", r.Proofs.Submitted,
-		r.Proofs.Committed, r.Proofs.Attested, r.Proofs.Refused, r.Proofs.Failed, r.Certificates)
+	t.section("regions", "%d of %d worked at once (%s); %d had work at some time", r.Working.AtOnce, r.Regions, percent(r.Working.Share), r.Working.Regions)
+}
+
+func (t *table) work(r *Report) {
+	p := r.Proofs
+	t.linef("")
+	t.section("proofs", "%d submitted, %d committed, %d refused, %d without an answer; %d\u00a0attested by %d certificates", p.Submitted,
+		p.Committed, p.Refused, p.Failed, p.Attested, r.Certificates)
+	t.section("committed", "%d transitions (%d used a licence, %d ended a session), %d\u00a0trades, %d others, such as openings of sessions",
+		p.Transitions, p.Licensed, p.Sessions, p.Trades, p.Committed-p.Transitions-p.Trades)
+	var gates []string
+	for _, name := range slices.Sorted(maps.Keys(r.RefusedByGate)) {
+		gates = append(gates, t.p.Sprintf("%s\u00a0%d", name, r.RefusedByGate[name]))
+	}
+	t.section("refused", "%d proofs were made to fail one gate each. Refusals by gate:", p.Bad)
+	t.wrap(indent, cmp.Or(strings.Join(gates, ", "), "none"))
+	t.section("FATE", "pass rate: %s, of the transitions that were meant to pass", r.fatePassRate())
+	t.section("Gini", "%s, the highest among the markets with work; the limit is %.2f", r.gini(), giniMost)
+}
+
+const notMeasured = "not measured"
+
+func (r *Report) fatePassRate() string {
+	if r.FatePassRate == nil {
+		return notMeasured
+	}
+	return percent(*r.FatePassRate)
+}
+
+func (r *Report) gini() string {
+	if r.Gini == nil {
+		return notMeasured
+	}
+	return fmt.Sprintf("%.3f", *r.Gini)
 }
 
 func (t *table) times(r *Report) {
@@ -135,8 +171,11 @@ func (t *table) costs(r *Report) {
 	if len(parts) > 0 {
 		t.wrap(indent, strings.Join(parts, ", "))
 	}
-	for i, m := range r.Memo {
-		t.wrap(label(i, "shared"), t.p.Sprintf("%s: %d computed, %d reused", m.Kind, m.Real, m.Memoised))
+	if len(r.Memo) > 0 {
+		t.section("shared", "results that one node computed and others reused:")
+	}
+	for _, m := range r.Memo {
+		t.wrap(indent, t.p.Sprintf("%s: %d computed, %d reused", m.Kind, m.Real, m.Memoised))
 	}
 }
 
@@ -153,19 +192,22 @@ func (t *table) checks(r *Report) {
 		t.section("faults", "none")
 	}
 	for i, x := range r.Invariants {
-		held := "held"
-		if x.Violations > 0 {
-			held = "BROKEN"
+		status := t.p.Sprintf("%10d checks  %s", x.Checks, x.Status())
+		switch x.Status() {
+		case StatusBroken:
+			status = t.p.Sprintf("%10d checks  BROKEN", x.Checks)
+		case StatusNotChecked:
+			status = fmt.Sprintf("%23s", StatusNotChecked)
 		}
-		t.out.WriteString(label(i, "invariants") + t.p.Sprintf("%-43s %9d checks  %s\n", x.Name, x.Checks, held))
+		t.linef("%s%-43s %s", label(i, "promises"), x.Name, status)
 	}
 }
 
 func (t *table) settings(r *Report) {
 	t.linef("")
-	t.section("settings", "that differ from a node started by cmd/bizra:")
+	t.section("settings", "that differ from a node started by `bizra node`:")
 	for _, s := range r.Settings {
-		t.wrap(indent, fmt.Sprintf("%s: %s instead of %s (%s)", s.Name, s.Simulated, s.Default, s.Why))
+		t.wrap(indent, fmt.Sprintf("%s: %s, instead of %s (%s)", s.Name, s.Simulated, s.Default, s.Why))
 	}
 }
 
@@ -192,8 +234,10 @@ func (t *table) verdict(r *Report) {
 		t.section("FAILED", "%s", r.Failure)
 	case r.Violations > 0:
 		t.section("result", "%d promises broken", r.Violations)
+	case r.Count(StatusNotChecked) > 0:
+		t.section("result", "%d promises held, %d %s; a longer run checks more", r.Count(StatusHeld), r.Count(StatusNotChecked), StatusNotChecked)
 	default:
-		t.section("result", "every promise held")
+		t.section("result", "every promise held: %d nodes attested %d proofs and refused %d", r.Nodes, r.Proofs.Attested, r.Proofs.Refused)
 	}
 }
 

@@ -1,0 +1,175 @@
+package sim
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/pci"
+)
+
+// Gates that need special care.
+const (
+	gateTimestamp = "timestamp"
+	gateReplay    = "replay"
+	gateGini      = "gini"
+)
+
+// gate is a check that a proof must pass, with a way to fail it and no other.
+type gate struct {
+	name     string
+	code     pci.Code
+	reason   string // in the ledger entry; "" for a gate whose refusals make no entry
+	measured bool   // a refusal lowers the agent's reputation
+	fail     func(o *offender) *proof
+}
+
+// gates returns the gates in the order in which a proof meets them. The breaker and the quotas are missing, because they judge
+// an agent's past and not a proof.
+func gates() []gate {
+	draft := func(change func(*pci.Draft)) func(*offender) *proof {
+		return func(o *offender) *proof { return o.step(nil, change) }
+	}
+	member := func(name string, value any) func(*offender) *proof {
+		return func(o *offender) *proof { return o.step(map[string]any{name: value}) }
+	}
+	return []gate{
+		{"signature", pci.RejectSignature, "", false, (*offender).forge},
+		{"schema", pci.RejectSchema, "", false, member("to", "nowhere")},
+		{"sender", pci.RejectRoleViolation, "", false, draft(func(d *pci.Draft) { d.AgentID = "stranger" })},
+		{gateTimestamp, pci.RejectTimestampStale, "", false, draft(func(d *pci.Draft) { d.Timestamp = d.Timestamp.Add(-24 * time.Hour) })},
+		{gateReplay, pci.RejectNonceReplay, "", false, (*offender).replay},
+		{"ihsan", pci.RejectIhsanBelowMin, "ihsan-below-min", true, draft(func(d *pci.Draft) { d.IhsanScore = 0.94 })},
+		{"snr", pci.RejectSNRBelowMin, "snr-below-min", true, draft(func(d *pci.Draft) { d.SNRScore = 0.84 })},
+		{"policy", pci.RejectPolicyMismatch, "policy-hash-differs", false, draft(func(d *pci.Draft) { d.PolicyHash = strings.Repeat("a", 64) })},
+		{"head", pci.RejectStateMismatch, session.ReasonNotATip, false, draft(func(d *pci.Draft) { d.StateHash = strings.Repeat("a", 64) })},
+		{"rules", pci.RejectFateViolation, "fate-rule-denies", false, member("effects", []any{map[string]any{"does": "send", "what": "secret", "where": "remote"}})},
+		{"fate", pci.RejectFateViolation, "fate-below-min", true, member("operation_type", "read")}, // but it runs code
+		{"step", pci.RejectInvariantFailed, session.ReasonStepNotAllowed, false, member("to", session.Committed.String())},
+		{"budget", pci.RejectBudgetExceeded, "budget-exceeded", false, member("use", map[string]any{"tokens": 1_000_000})},
+		{"licence", pci.RejectADLInvalidTx, "unlicensed", false, member("resource", map[string]any{"type": "gpu", "quantity": 1})},
+		{gateGini, pci.RejectADLGiniExceeded, string(market.ReasonGini), false, (*offender).hoard},
+	}
+}
+
+// refusedBy returns the name of the gate that has refused a proof, or "" if it was accepted. For a refusal that none of [gates]
+// explains, it returns the code and the reason.
+func refusedBy(o *submit.Decided) string {
+	code, reason := o.Receipt.Code, ""
+	switch {
+	case o.Reject != nil:
+		code = o.Reject.Code
+	case o.Receipt.Accepted():
+		return ""
+	case o.Receipt.HasEntry:
+		reason = o.Receipt.Reason
+	}
+	for _, g := range gates() {
+		if g.code == code && g.reason == reason {
+			return g.name
+		}
+	}
+	return strings.TrimSpace(code.String() + " " + reason)
+}
+
+// An offender is replaced before the default constitution would throttle it, because then the breaker would refuse its proofs.
+const (
+	offencesMax         = 50 // the constitution allows 60 refusals a minute
+	measuredOffencesMax = 10 // the breaker judges an agent after 12 outcomes, and its first step is one
+)
+
+// offender is an agent that sends bad proofs. It is also the script that prepares it: the operator registers and pays it, and it
+// makes a session active. Refused steps do not change that session, so all of them start from the same head.
+type offender struct {
+	*crew
+	number             int
+	agent              *testfed.Sender
+	stage              int // of its preparation
+	head               string
+	offences, measured int
+}
+
+// Stages of an offender's preparation.
+const (
+	stageRegister = iota
+	stagePay
+	stageOpen
+	stageActivate
+	stageReady
+)
+
+func (c *crew) replaceOffender() {
+	number := 1
+	if c.offender != nil {
+		number += c.offender.number
+	}
+	c.offender = &offender{crew: c, number: number, agent: c.world.newAgent(fmt.Sprintf("offender-%d-of-%s", number, c.region))}
+	c.urgent.push(&job{script: c.offender, home: &c.urgent})
+}
+
+func (o *offender) next() *proof {
+	switch o.stage {
+	case stageRegister:
+		return o.register(o.agent)
+	case stagePay:
+		return o.pay(o.agent, market.Credit) // the cost of a licence, so that only the Gini limit can refuse one
+	case stageOpen:
+		return o.open(o.agent, o.agent.AgentID)
+	default:
+		return o.sign(o.agent, purposeStep, fsm.ActionSessionTransition, testfed.Transition(o.agent.AgentID, session.Active.String()), o.head)
+	}
+}
+
+func (o *offender) accepted(r *fsm.Receipt) bool {
+	o.stage, o.head = o.stage+1, r.Head
+	return o.stage < stageReady
+}
+
+// offend returns a job with a proof that only one gate must refuse, or nil if there is no such proof now.
+func (c *crew) offend(g *gate, clocksWrong bool) *job {
+	o := c.offender
+	switch {
+	case o.stage < stageReady, g.name == gateGini && !c.licensed():
+		return nil
+	case g.name == gateReplay && (clocksWrong || c.recent == nil || c.world.wallMillis()-c.recent.signedMillis > clockErrorMax.Milliseconds()):
+		return nil // the region may have forgotten every nonce
+	}
+	p := g.fail(o)
+	p.gate = g.name
+	if o.offences++; g.measured {
+		o.measured++
+	}
+	if o.offences == offencesMax || o.measured == measuredOffencesMax {
+		c.replaceOffender()
+	}
+	return &job{pending: p}
+}
+
+// step signs a step into computing. Without other members and changes, it would pass every gate.
+func (o *offender) step(members map[string]any, change ...func(*pci.Draft)) *proof {
+	data := testfed.Transition(o.agent.AgentID, session.Computing.String())
+	maps.Copy(data, members)
+	return o.sign(o.agent, purposeStep, fsm.ActionSessionTransition, data, o.head, change...)
+}
+
+// forge changes a proof after it was signed.
+func (o *offender) forge() *proof {
+	p := o.step(nil)
+	p.raw = bytes.Replace(p.raw, []byte(`"where":"project"`), []byte(`"where":"temporary"`), 1)
+	return p
+}
+
+// replay uses the nonce of another proof.
+func (o *offender) replay() *proof {
+	return o.step(nil, func(d *pci.Draft) { d.Nonce = o.recent.nonce })
+}
+
+// hoard declares more than all other owners together.
+func (o *offender) hoard() *proof { return o.issue(o.agent, market.CPU, 1, market.ValueMax) }

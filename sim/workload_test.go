@@ -1,0 +1,122 @@
+package sim
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/sim/report"
+)
+
+// twoRegions returns the cheapest plan in which proofs are attested: the first of two regions receives them for two seconds.
+func twoRegions(proofs int) Plan {
+	return Plan{Config: Config{Regions: 2, Voters: 1}, Work: Workload{Certificates: 1, Rate: proofs / 2, Duration: 2 * time.Second}}
+}
+
+func simulate(t *testing.T, p Plan) *report.Report {
+	t.Helper()
+	rep, err := Simulate(t.Context(), p, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return rep
+}
+
+// TestWorkload sends one region more bad proofs in a minute than one agent may.
+func TestWorkload(t *testing.T) {
+	t.Parallel()
+	const proofs, bad = 1500, 1500 / badEvery
+	rep := simulate(t, twoRegions(proofs))
+	if !rep.OK() || rep.Count(report.StatusNotChecked) != 0 {
+		t.Fatalf("broken: %v, promises: %v", rep.Broken, rep.Invariants)
+	}
+	p := rep.Proofs
+	if p.Submitted < proofs || p.Bad != bad || p.Refused != bad || p.Attested != p.Submitted-bad {
+		t.Errorf("want %d proofs, of which %d are bad and refused and the others attested: %+v", proofs, bad, p)
+	}
+	if p.Transitions < proofs*7/10 || p.Sessions < proofs/20 || p.Licensed < p.Sessions || p.Trades < proofs/20 {
+		t.Errorf("too few transitions, whole sessions, licences or trades: %+v", p)
+	}
+	for _, g := range gates() {
+		if n := rep.RefusedByGate[g.name]; n != bad/len(gates()) {
+			t.Errorf("the gate %s refused %d proofs, want %d", g.name, n, bad/len(gates()))
+		}
+	}
+	if *rep.FatePassRate != 1 || *rep.Gini < 0.2 || *rep.Gini > market.GiniLimitPercent/100.0 {
+		t.Errorf("the FATE pass rate is %v, the Gini coefficient %v", *rep.FatePassRate, *rep.Gini)
+	}
+	if want := (report.Working{Regions: 1, AtOnce: 1, Share: 0.5}); rep.Working != want {
+		t.Errorf("regions with work: %+v, want %+v", rep.Working, want)
+	}
+}
+
+// TestRegionsThatWorkAtOnce lets two regions take turns four times a second.
+func TestRegionsThatWorkAtOnce(t *testing.T) {
+	t.Parallel()
+	p := twoRegions(16)
+	p.Work.Certificates = 8
+	if rep, want := simulate(t, p), (report.Working{Regions: 2, AtOnce: 2, Share: 1}); rep.Working != want {
+		t.Errorf("regions with work: %+v, want %+v", rep.Working, want)
+	}
+}
+
+// TestWrongGatesAreFound runs the workload under constitutions that differ from the default one, which it expects.
+func TestWrongGatesAreFound(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		change          func(*constitution.Constitution)
+		invariant, want string
+	}{
+		"no rules": {func(c *constitution.Constitution) { c.Rules = nil }, InvariantBad, "a proof that the gate rules must refuse"},
+		"no least SNR": {func(c *constitution.Constitution) { c.Thresholds.SNRMin = 0.5 }, InvariantBad,
+			"the gate fate of a refused a proof that only the gate snr must refuse"},
+		"a rule against reading": {func(c *constitution.Constitution) {
+			c.Rules = append(c.Rules, testfed.Constitution("{version: 3, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
+		}, InvariantValid, "the gate rules of a refused a valid proof"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := twoRegions(300)
+			p.Config.Change = func(d *federation.Document) { c.change(&d.Constitution) }
+			rep := simulate(t, p)
+			if rep.OK() || rep.Broken[0].Invariant != c.invariant || !strings.Contains(rep.Broken[0].What, c.want) {
+				t.Fatalf("broken: %v, want %q", rep.Broken, c.want)
+			}
+			if refused := *rep.FatePassRate < 1; refused != (c.invariant == InvariantValid) {
+				t.Errorf("the FATE pass rate is %v", *rep.FatePassRate)
+			}
+		})
+	}
+}
+
+// TestTimeIsNoViolation checks that the workload stays valid when clocks are far off, and when licences lapse.
+func TestTimeIsNoViolation(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		fault string
+		shows func(report.Proofs) bool
+	}{
+		"a clock that is far behind": {"{kind: clock-skew, named: [a], delay: -10m, at: 1s, for: 10s}", func(p report.Proofs) bool { return p.Failed > 0 }},
+		"a day that goes by": {"{kind: leap, at: 1s, for: 50ms, every: 100ms, times: 26}",
+			func(p report.Proofs) bool { return p.Licensed > 0 && p.Licensed < p.Sessions }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s, err := ReadScenario(strings.NewReader("small: {regions: 2, voters: 1, certificates: 1, rate: 20, duration: 18s}\nfaults: ["+c.fault+"]"), name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			p, err := s.Plan(false)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if rep := simulate(t, p); !rep.OK() || !c.shows(rep.Proofs) || rep.Proofs.Sessions == 0 {
+				t.Errorf("broken: %v, proofs: %+v", rep.Broken, rep.Proofs)
+			}
+		})
+	}
+}
