@@ -12,7 +12,8 @@ import (
 const (
 	collectAtPercent   = 400
 	memoryLeastBytes   = 4 << 30
-	memoryPerNodeBytes = 364 << 10
+	memoryLedgersBytes = 128 << 20 // nodes share them
+	memoryPerNodeBytes = 352 << 10
 	memoryPerCopyBytes = 10 << 10 // for each node and certificate
 )
 
@@ -22,6 +23,6 @@ func tune(p sim.Plan) {
 		debug.SetGCPercent(collectAtPercent)
 	}
 	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(max(memoryLeastBytes, int64(p.Config.Nodes)*int64(memoryPerNodeBytes+memoryPerCopyBytes*p.Work.Certificates)))
+		debug.SetMemoryLimit(max(memoryLeastBytes, memoryLedgersBytes+int64(p.Config.Nodes)*int64(memoryPerNodeBytes+memoryPerCopyBytes*p.Work.Certificates)))
 	}
 }

@@ -42,7 +42,7 @@ func (s *settings) flags(cmd *cobra.Command) {
 	f.IntVar(&s.nodes, "nodes", nodesDefault, "total number of nodes")
 	f.IntVar(&s.regions, "regions", 0, "number of regions (default: one for every 100 nodes, 4 to 100)")
 	f.IntVar(&s.voters, "voters", votersDefault, "voters in each region; the other nodes are members")
-	f.IntVar(&s.certificates, "certificates", 20, "number of certificates; as many regions receive proofs")
+	f.IntVar(&s.certificates, "certificates", 20, "number of certificates; regions receive proofs in as many turns")
 	f.IntVar(&s.rate, "rate", 100, "proofs per virtual second, in total")
 	f.DurationVar(&s.duration, "duration", 0, "virtual time of the workload (default: 1s for each certificate, at most 1m)")
 	f.Uint64Var(&s.seed, "seed", 1, "seed for topology, keys, placement, workload and faults")
