@@ -17,6 +17,7 @@ func twoRegions(proofs int) Plan {
 	return Plan{Config: Config{Regions: 2, Voters: 1}, Work: Workload{Certificates: 1, Rate: proofs / 2, Duration: 2 * time.Second}}
 }
 
+// simulate runs a plan. Its callers do not run in parallel with other tests, whose larger worlds would count as growth of theirs.
 func simulate(t *testing.T, p Plan) *report.Report {
 	t.Helper()
 	rep, err := Simulate(t.Context(), p, nil)
@@ -28,7 +29,6 @@ func simulate(t *testing.T, p Plan) *report.Report {
 
 // TestWorkload sends one region more bad proofs in a minute than one agent may.
 func TestWorkload(t *testing.T) {
-	t.Parallel()
 	const proofs, bad = 1500, 1500 / badEvery
 	rep := simulate(t, twoRegions(proofs))
 	if !rep.OK() || rep.Count(report.StatusNotChecked) != 0 {
@@ -56,7 +56,6 @@ func TestWorkload(t *testing.T) {
 
 // TestRegionsThatWorkAtOnce lets two regions take turns four times a second.
 func TestRegionsThatWorkAtOnce(t *testing.T) {
-	t.Parallel()
 	p := twoRegions(16)
 	p.Work.Certificates = 8
 	if rep, want := simulate(t, p), (report.Working{Regions: 2, AtOnce: 2, Share: 1}); rep.Working != want {
@@ -66,7 +65,6 @@ func TestRegionsThatWorkAtOnce(t *testing.T) {
 
 // TestWrongGatesAreFound runs the workload under constitutions that differ from the default one, which it expects.
 func TestWrongGatesAreFound(t *testing.T) {
-	t.Parallel()
 	for name, c := range map[string]struct {
 		change          func(*constitution.Constitution)
 		invariant, want string
@@ -79,7 +77,6 @@ func TestWrongGatesAreFound(t *testing.T) {
 		}, InvariantValid, "the gate rules of a refused a valid proof"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			p := twoRegions(300)
 			p.Config.Change = func(d *federation.Document) { c.change(&d.Constitution) }
 			rep := simulate(t, p)
@@ -95,7 +92,6 @@ func TestWrongGatesAreFound(t *testing.T) {
 
 // TestTimeIsNoViolation checks that the workload stays valid when clocks are far off, and when licences lapse.
 func TestTimeIsNoViolation(t *testing.T) {
-	t.Parallel()
 	for name, c := range map[string]struct {
 		fault string
 		shows func(report.Proofs) bool
@@ -105,7 +101,6 @@ func TestTimeIsNoViolation(t *testing.T) {
 			func(p report.Proofs) bool { return p.Licensed > 0 && p.Licensed < p.Sessions }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			s, err := ReadScenario(strings.NewReader("small: {regions: 2, voters: 1, certificates: 1, rate: 20, duration: 18s}\nfaults: ["+c.fault+"]"), name)
 			if err != nil {
 				t.Fatal(err)
