@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/internal/workload"
+	"github.com/bizra/bizra/p2p"
 )
 
 // pasted is a command line of bizra that keeps running, as in a user's second terminal.
@@ -112,6 +114,14 @@ func TestJoinWithAToken(t *testing.T) {
 		if code == 0 || !strings.Contains(errOut, says) || strings.Contains(errOut, "federation new") || exists(home) {
 			t.Errorf("bizra %v: exit code %d, a home is left: %t, %s; want %q", args, code, exists(home), errOut, says)
 		}
+	}
+	_, key := r.Key("stranger")
+	stranger := dialled(t, key, r.Voters[0])
+	if err := p2p.Call(t.Context(), stranger, stranger.Network().Peers()[0], p2p.ProtocolEntries, new(0), new(0)); !errors.Is(err, p2p.ErrCallRefused) {
+		t.Errorf("with open registration, a stranger asks for entries: %v", err)
+	}
+	if _, err := r.Voters[0].Client().EntryTexts(t.Context(), 0, ""); err == nil || !strings.Contains(err.Error(), "no reader token") {
+		t.Errorf("with open registration, a stranger reads over HTTP: %v", err)
 	}
 	node := paste(t, dir, line...)
 	c, s := node.member()

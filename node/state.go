@@ -83,6 +83,7 @@ func (s *state) setCurrent(o *sharedMachine, size int64) *sharedMachine {
 	o.owner, o.close = s, s.Set(o.machine)
 	o.reportDocument()
 	s.node.restoreCertificate()
+	s.node.peers.AdmitStored()
 	s.node.onAdvance(size, true)
 	return o
 }

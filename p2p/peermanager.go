@@ -240,13 +240,18 @@ func (k *PeerManager) onDisconnect(p peer.ID) {
 	k.wake()
 }
 
-// begin starts the periodic work.
-func (k *PeerManager) begin() {
+// AdmitStored admits the members in the address book. A node calls it again when it has opened its ledger, which confirms their tokens.
+func (k *PeerManager) AdmitStored() {
 	for id, inv := range k.book.Invitations() {
 		if _, err := k.access.Admit(id, inv); err != nil {
-			k.cfg.Logger.Debug("stored invitation is no longer valid", "peer", id, "error", err)
+			k.cfg.Logger.Debug("stored invitation is not valid", "peer", id, "error", err)
 		}
 	}
+}
+
+// begin starts the periodic work.
+func (k *PeerManager) begin() {
+	k.AdmitStored()
 	var saved time.Time
 	k.upkeep.Start(0, func() time.Duration {
 		wait := k.startDue()

@@ -105,11 +105,12 @@ func greetMember(cmd *cobra.Command, n *node.Node, dir string) error {
 	}
 	result := map[string]any{"federation": s.Federation, "region": s.Region, "digest": s.Document.Digest, "home": dir, "ready": s.Ready, "entries": s.Ledger.Size}
 	return show(cmd, result, func(w io.Writer) {
+		is := "is a member of"
 		ledger := fmt.Sprintf("%s checked; new ones follow as they are committed", words.Count(s.Ledger.Size, "entry", "entries"))
 		if !s.Ready {
-			ledger = s.Reason
+			is, ledger = "is not ready yet in", s.Reason
 		}
-		fmt.Fprintf(w, "\nThis node is a member of region %s of federation %s. It answers reads and forwards proofs, but does not vote.\n\n", s.Region, s.Federation)
+		fmt.Fprintf(w, "\nThis node %s region %s of federation %s. A member answers reads and forwards proofs, but does not vote.\n\n", is, s.Region, s.Federation)
 		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  home\t%s\n\n", s.Document.Version, s.Document.Digest, ledger, tilde(dir))
 		if url := n.HTTPAddress(); url != "" {
 			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra peers --node %[1]s\n\n", words.Shell(url))

@@ -1,0 +1,61 @@
+package node
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/check"
+	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/node/enroll"
+	"github.com/bizra/bizra/p2p"
+)
+
+func TestOpenMembershipNeedsLoopback(t *testing.T) {
+	const here = "/ip4/127.0.0.1/tcp/0"
+	for _, c := range []struct {
+		cfg  Config
+		open bool
+	}{
+		{Config{Listen: []string{here, "/ip6/::1/udp/0/quic-v1"}, HTTP: "127.0.0.1:0"}, true},
+		{Config{Listen: []string{here}, HTTP: "localhost:0"}, true},
+		{Config{Listen: []string{here}, HTTP: "unix:///node.sock"}, true},
+		{Config{Listen: []string{here, "/ip4/0.0.0.0/tcp/0"}}, false},
+		{Config{Listen: []string{"/ip6/::/tcp/0"}}, false},
+		{Config{Listen: []string{here}, Announce: []string{"/dns4/node.example.org/tcp/4420"}}, false},
+		{Config{Listen: []string{here}, PortMap: true}, false},
+		{Config{Listen: []string{here}, HTTP: ":8420"}, false},
+		{Config{Listen: []string{here}, HTTP: "192.0.2.1:8420"}, false},
+	} {
+		c.cfg.Home, c.cfg.OpenMembership = "home", testfed.Key("operator")
+		if err := c.cfg.validate(); (err == nil) != c.open {
+			t.Errorf("listen %v, announce %v, port map %t, HTTP %q: %v", c.cfg.Listen, c.cfg.Announce, c.cfg.PortMap, c.cfg.HTTP, err)
+		}
+	}
+}
+
+// TestARestartedNodeKnowsItsMembers: the address book is read before the ledger is open. Members that restart while no voter runs
+// find each other only through it.
+func TestARestartedNodeKnowsItsMembers(t *testing.T) {
+	dir, fed := newHome(t)
+	voter := startNode(t, dir)
+	awaitReady(t, voter)
+	token, digest, joined := testfed.Key("token"), fed.Document.Digest(), t.TempDir()
+	invite := fed.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionMemberInvite, map[string]any{"region": "a",
+		"token": fmt.Sprintf("%x", token.Public()), "digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(time.Hour).UnixMilli()}, "")
+	check.Eventually(t, time.Minute, "the region takes the token", func() bool {
+		_, err := voter.Submit(t.Context(), [][]byte{invite.Canonical()})
+		return err == nil
+	})
+	if err := enroll.Run(t.Context(), joined, enroll.Config{Addresses: voter.Addresses(), Pin: &digest, Token: token, NewHost: p2p.NewHost, Log: voter.log}); err != nil {
+		t.Fatal(err)
+	}
+	member := startNode(t, joined, voter.Addresses()...)
+	awaitReady(t, member)
+	closeNode(t, member)
+	closeNode(t, voter)
+	voter = startNode(t, dir)
+	defer closeNode(t, voter)
+	check.Eventually(t, time.Minute, "the voter knows the member", func() bool { return voter.access.Role(member.host.ID()) == p2p.Member })
+}
