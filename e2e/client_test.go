@@ -30,6 +30,7 @@ func TestClientsInOtherLanguages(t *testing.T) {
 		return
 	}
 	t.Run("python", func(t *testing.T) { pythonSubmits(t, r, agent, python) })
+	t.Run("python as a program", func(t *testing.T) { pythonExampleRuns(t, r, agent, python) })
 }
 
 // asPythonWrites submits an envelope in the format of Python's json.dumps: with spaces, unsorted members, and escapes for
@@ -119,6 +120,36 @@ func appendDumpedString(b []byte, s string) []byte {
 		}
 	}
 	return append(b, '"')
+}
+
+// pythonExampleRuns runs the example of docs/http.md as a reader would: with the mistakes of a first try, and with a key of `bizra keygen`.
+func pythonExampleRuns(t *testing.T, r *Region, agent *workload.Agent, python string) {
+	key, node := filepath.Join(t.TempDir(), "agent.key"), r.Voters[0].Ready.HTTP
+	if err := agent.Signer.Key.(*pci.PrivateKey).Save(key); err != nil {
+		t.Fatal(err)
+	}
+	type try struct {
+		node string
+		args []string
+		code int
+		want string
+	}
+	tries := []try{
+		{node, nil, 1, "usage: python3 submit.py KEY_FILE"},
+		{node, []string{"nowhere.key"}, 1, "`bizra keygen --out nowhere.key` creates a key"},
+		{node, []string{r.Document}, 1, "is not a private Ed25519 key"},
+	}
+	if version, err := exec.CommandContext(t.Context(), "openssl", "version").Output(); err == nil && strings.HasPrefix(string(version), "OpenSSL 3") {
+		tries = append(tries, try{"http://127.0.0.1:1", []string{key}, 1, "no node answers at http://127.0.0.1:1"}, try{node, []string{key}, 0, "SUCCESS active"})
+	} else {
+		tries = append(tries, try{node, []string{key}, 1, "version 3 or newer"})
+	}
+	for _, c := range tries {
+		out, errOut, code := Run(t, "", "env", append([]string{"BIZRA_NODE=" + c.node, python, "../docs/examples/submit.py"}, c.args...)...)
+		if code != c.code || !strings.Contains(out+errOut, c.want) || strings.Contains(errOut, "Traceback") {
+			t.Errorf("submit.py %v: exit code %d, want %d and %q:\n%s%s", c.args, code, c.code, c.want, out, errOut)
+		}
+	}
 }
 
 // pythonSubmits runs the example of docs/http.md with only Python's standard library.

@@ -1,7 +1,14 @@
-import json, secrets, subprocess, sys, tempfile, urllib.error, urllib.request, uuid
+"""Opens a session and makes its first transition, with Python's standard library and the openssl program.
+
+usage: python3 submit.py KEY_FILE
+
+KEY_FILE is an Ed25519 key without a passphrase. `bizra keygen --out agent.key` creates one.
+BIZRA_NODE names the node (default: http://127.0.0.1:8420), and BIZRA_TOKEN its token if it needs one.
+"""
+import base64, http.client, json, os, secrets, subprocess, sys, tempfile, urllib.error, urllib.parse, urllib.request, uuid
 from datetime import datetime, timezone
 
-NODE = "http://127.0.0.1:8420"
+NODE = (os.environ.get("BIZRA_NODE") or "http://127.0.0.1:8420").split(",")[0].rstrip("/")
 
 IV = (0x6A09E667, 0xBB67AE85, 0x3C6EF372, 0xA54FF53A, 0x510E527F, 0x9B05688C, 0x1F83D9AB, 0x5BE0CD19)
 PERMUTE = (2, 6, 3, 10, 7, 0, 4, 13, 1, 11, 12, 5, 9, 14, 15, 8)
@@ -45,7 +52,32 @@ def digest(envelope):
     return b"".join(w.to_bytes(4, "little") for w in blake3(b"bizra-pci-v1:" + canonical.encode()))
 
 def openssl(*args):
-    return subprocess.run(("openssl",) + args, check=True, stdout=subprocess.PIPE).stdout
+    try:
+        return subprocess.run(("openssl",) + args, check=True, capture_output=True).stdout
+    except FileNotFoundError:
+        sys.exit("the program openssl is missing: install version 3 or newer")
+    except subprocess.CalledProcessError as failed:
+        sys.exit(f"openssl {args[0]} failed, and this example needs version 3 or newer: {failed.stderr.decode().strip()}")
+
+PKCS8 = bytes.fromhex("302e020100300506032b657004220420")  # what precedes the seed of an Ed25519 key
+
+def read_key(path):
+    """The key in a file of `bizra keygen`, ssh-keygen or openssl, in the form that openssl reads."""
+    try:
+        with open(path, "rb") as f:
+            der = base64.b64decode(f.read().split(b"-----")[2])
+    except OSError as e:
+        sys.exit(f"cannot read {path}: {e.strerror}. `bizra keygen --out {path}` creates a key")
+    except (IndexError, ValueError):
+        der = b""
+    if der.startswith(b"openssh-key-v1\0\0\0\0\4none") and der[110:121] == b"ssh-ed25519":
+        der = PKCS8 + der[161:193]  # without a passphrase, the seed is always at this place
+    if len(der) != 48 or not der.startswith(PKCS8):
+        sys.exit(f"{path} is not a private Ed25519 key without a passphrase. `bizra keygen --out python.key` creates one")
+    return b"-----BEGIN PRIVATE KEY-----\n" + base64.b64encode(der) + b"\n-----END PRIVATE KEY-----\n"
+
+def public_key(key_file):
+    return openssl("pkey", "-in", key_file, "-pubout", "-outform", "DER")[-32:].hex()
 
 def sign(key_file, message):
     with tempfile.NamedTemporaryFile() as f:  # openssl signs Ed25519 from files only
@@ -54,21 +86,38 @@ def sign(key_file, message):
         return openssl("pkeyutl", "-sign", "-rawin", "-inkey", key_file, "-in", f.name)
 
 def call(method, path, body=None):
-    request = urllib.request.Request(NODE + path, body, {"Content-Type": "application/json"}, method=method)
+    headers = {"Content-Type": "application/json"}
+    if os.environ.get("BIZRA_TOKEN"):
+        headers["Authorization"] = "Bearer " + os.environ["BIZRA_TOKEN"]
     try:
-        with urllib.request.urlopen(request) as answer:
-            return json.load(answer)
-    except urllib.error.HTTPError as refused:  # the body is a receipt or a problem document
-        return json.load(refused)
+        try:
+            with urllib.request.urlopen(urllib.request.Request(NODE + path, body, headers, method=method), timeout=60) as answer:
+                return json.load(answer)
+        except urllib.error.HTTPError as refused:  # the body is a receipt or a problem document
+            answer = json.load(refused)
+            return answer if "name" in answer else sys.exit(f"{NODE}{path}: {answer.get('detail', refused)}")
+    except (OSError, ValueError, http.client.HTTPException) as e:
+        sys.exit(f"no node answers at {NODE}: start `bizra dev`, or set BIZRA_NODE to the http:// URL of a node ({e})")
+
+def agent_of(public):
+    """The agent_id under which the region knows a key. A new key gets the id that `bizra submit` would give it."""
+    after = ""
+    while True:
+        page = call("GET", "/v1/agents" + after)
+        for agent in page["agents"]:
+            if agent["public_key"] == public:
+                return agent["agent_id"]
+        if not page.get("next"):
+            return "agent-" + public[:16]
+        after = "?after=" + urllib.parse.quote(page["next"])
 
 def submit(key_file, agent_id, action, data, state_hash=""):
-    public = openssl("pkey", "-in", key_file, "-pubout", "-outform", "DER")[-32:]
     envelope = {
         "version": "1.0.0",
         "envelope_id": str(uuid.uuid4()),
         "timestamp": datetime.now(timezone.utc).isoformat(timespec="microseconds").replace("+00:00", "Z"),
         "nonce": secrets.token_hex(32),
-        "sender": {"agent_type": "PAT", "agent_id": agent_id, "public_key": public.hex()},
+        "sender": {"agent_type": "PAT", "agent_id": agent_id, "public_key": public_key(key_file)},
         "payload": {"action": action, "data": data, "policy_hash": call("GET", "/v1/policy")["policy_hash"], "state_hash": state_hash},
         "metadata": {"ihsan_score": 0.99, "snr_score": 0.95, "urgency": "REAL_TIME"},
     }
@@ -76,12 +125,23 @@ def submit(key_file, agent_id, action, data, state_hash=""):
                              "signed_fields": ["version", "envelope_id", "timestamp", "nonce", "sender", "payload", "metadata"]}
     return call("POST", "/v1/proofs", json.dumps(envelope).encode())
 
-if __name__ == "__main__":
-    region = call("GET", "/v1/policy")["region"]
-    name = "python-" + secrets.token_hex(4)
-    opened = submit(sys.argv[1], "python", "session.open", {"region": region, "session": name})
-    print(opened["name"], opened.get("state"), opened["message"])
-    moved = submit(sys.argv[1], "python", "session.transition", {
+def show(receipt):
+    if receipt["name"] != "SUCCESS":
+        sys.exit(f"{receipt['name']} {receipt['message']}")
+    print(receipt["name"], receipt["state"], receipt["message"])
+    return receipt
+
+def main(key_file):
+    agent_id, name = agent_of(public_key(key_file)), "python-" + secrets.token_hex(4)
+    opened = show(submit(key_file, agent_id, "session.open", {"region": call("GET", "/v1/policy")["region"], "session": name}))
+    show(submit(key_file, agent_id, "session.transition", {
         "session": name, "to": "active", "operation": "look_up_naïve_😀", "operation_type": "read", "intent": "look up naïve 😀",
-        "input": {"words": 2}, "meta": {"description": "what a step must say: docs/http.md"}}, opened["head"])
-    print(moved["name"], moved.get("state"), moved["message"])
+        "input": {"words": 2}, "meta": {"description": "what a step must say: docs/http.md"}}, opened["head"]))
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2 or sys.argv[1].startswith("-"):
+        sys.exit(__doc__.strip())
+    with tempfile.NamedTemporaryFile() as pem:  # only this user can read it
+        pem.write(read_key(sys.argv[1]))
+        pem.flush()
+        main(pem.name)
