@@ -199,7 +199,7 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	expect("repeated with the approval", "d approved, m waiting, c waiting, b stopped, a stopped, old stopped")
+	expect("repeated with the approval", "d approved, m waiting, c waiting, b asked, a stopped, old stopped")
 }
 
 // TestCallsOfOneMoment: after a leader's clock was set back, all entries have the same time until the clock has caught up.

@@ -290,6 +290,9 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 		r.Decision, r.Message = client.CallStopped, receipt.Message()
 		if ruling != nil && ruling.Decision == effect.Ask {
 			r.Decision = client.CallWaiting
+			if text(meta, "repeats") != "" { // the first attempt waits
+				r.Decision = client.CallAsked
+			}
 		}
 		if ruling == nil {
 			r.Rule = receipt.Reason

@@ -202,24 +202,29 @@ func (w *Writer) Grant(agentID, awaits string, change func(*Row)) error {
 	})
 }
 
-func stopped(r *Row) {
-	r.Decision, r.Approve, r.Approver, r.Granted = client.CallStopped, "", "", false
+// endWait ends the wait of an attempt. One that a person approved does not count as stopped.
+func endWait(r *Row) {
+	r.Decision = client.CallStopped
+	if r.Granted {
+		r.Decision = client.CallAsked
+	}
+	r.Approve, r.Granted = "", false
 }
 
 // expire stops calls that nobody approved in time.
 func (w *Writer) expire() {
 	for {
 		r := w.find(`INDEXED BY calls_awaits WHERE awaits IS NOT NULL AND number < ?`, Number(time.Now().Add(-waitingFor)))
-		if r == nil || w.Change(r, stopped) != nil {
+		if r == nil || w.Change(r, endWait) != nil {
 			return
 		}
 	}
 }
 
-// Add adds a call. If an earlier attempt waits for the same approval, or for its repetition, that one was stopped.
+// Add adds a call. If an earlier attempt waits for the same approval, or for its repetition, its wait ends.
 func (w *Writer) Add(at time.Time, r *Row) error {
 	if approval := cmp.Or(r.Awaits, r.Used); approval != "" {
-		if err := w.Answer(r.AgentID, approval, stopped); err != nil {
+		if err := w.Answer(r.AgentID, approval, endWait); err != nil {
 			return err
 		}
 	}

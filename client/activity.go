@@ -14,6 +14,7 @@ const (
 	CallAllowed   = "allowed"   // no rule matched
 	CallStopped   = "stopped"   // by a rule or another check
 	CallWaiting   = "waiting"   // for a person's approval; the call did not run
+	CallAsked     = "asked"     // this attempt only asked for an approval; another attempt has the outcome
 	CallApproved  = "approved"  // by a person
 	CallObserved  = "observed"  // it ran although a rule matched, because the hook only observes or was changed
 	CallUnchecked = "unchecked" // it ran, and the agent CLI had not asked
@@ -21,7 +22,7 @@ const (
 
 // CallDecisions lists the values of [Call.Decision].
 func CallDecisions() []string {
-	return []string{CallAllowed, CallStopped, CallWaiting, CallApproved, CallObserved, CallUnchecked}
+	return []string{CallAllowed, CallStopped, CallWaiting, CallAsked, CallApproved, CallObserved, CallUnchecked}
 }
 
 // Call is one action of an agent, or one that it was not allowed to do: a tool call, or an action of a program that uses this package.

@@ -178,7 +178,7 @@ type Peer struct {
 	Region    string   `json:"region,omitempty"`
 	Role      string   `json:"role,omitempty"`
 	Connected bool     `json:"connected"`
-	Addresses []string `json:"addresses"`
+	Addresses []string `json:"addresses"` // multiaddrs with /p2p/ID
 	RTTMillis float64  `json:"rtt_ms,omitempty"`
 
 	State     string   `json:"state,omitempty"`   // alive, suspect, left or unknown, from its heartbeats or its region's digest

@@ -143,7 +143,7 @@ func TestApprove(t *testing.T) {
 	if !u.passes(reset) {
 		t.Errorf("after its approval, %s is denied", reset)
 	}
-	check.Eventually(t, Patience, "the log has the two attempts that were stopped, and one approved call with its signer and its entry", func() bool {
+	check.Eventually(t, Patience, "the log has the two attempts that asked, and one approved call with its signer and its entry", func() bool {
 		var decisions []string
 		var last client.Call
 		for line := range strings.Lines(u.must("log", "--json")) {
@@ -153,7 +153,11 @@ func TestApprove(t *testing.T) {
 			}
 			decisions = append(decisions, last.Decision)
 		}
-		return slices.Equal(decisions, []string{client.CallStopped, client.CallStopped, client.CallApproved}) && last.Entry != nil && strings.Contains(last.Approver, "approver")
+		return slices.Equal(decisions, []string{client.CallAsked, client.CallAsked, client.CallApproved}) && last.Entry != nil && strings.Contains(last.Approver, "approver")
+	})
+	check.Eventually(t, Patience, "the region, which has only the proofs, says the same", func() bool {
+		log := u.must("log", "--node", "unix://"+filepath.Join(u.home, ".bizra", "node.sock"))
+		return strings.Count(log, " asked, approved ") == 1 && strings.Count(log, " asked") == 2 && !strings.Contains(log, "stopped")
 	})
 
 	id = u.waits(publish)

@@ -2,7 +2,6 @@ package hook
 
 import (
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,12 +18,10 @@ import (
 )
 
 const (
-	shortIDLength = 4
-	shortIDDigits = "abcdefghijkmnpqrstuvwxyz23456789" // without l, o, 0 and 1
-	waitingMax    = 100                                // calls; the oldest one is dropped to make room
-	waitingFor    = 24 * time.Hour                     // then a call is dropped
-	readableMax   = 64 << 10                           // bytes of input that a person can be expected to read
-	spendWithin   = 10 * time.Second
+	waitingMax  = 100            // calls; the oldest one is dropped to make room
+	waitingFor  = 24 * time.Hour // then a call is dropped
+	readableMax = 64 << 10       // bytes of input that a person can be expected to read
+	spendWithin = 10 * time.Second
 )
 
 // ErrNotWaiting indicates an id without a waiting call.
@@ -32,10 +29,9 @@ var ErrNotWaiting = errors.New("no call waits for an approval")
 
 // Waiting is a call that needs a person's approval before it runs.
 type Waiting struct {
-	ID      string          `json:"id"`     // short id for people, such as "k7f2"
-	Call    string          `json:"call"`   // call id, which the approver signs; see [Home.Check]
-	Record  string          `json:"record"` // id in the log
-	At      string          `json:"at"`     // time of the first attempt
+	ID      string          `json:"id"`   // id of the first attempt in the log
+	Call    string          `json:"call"` // call id, which the approver signs; see [Home.Check]
+	At      string          `json:"at"`   // time of the first attempt
 	AgentID string          `json:"agent_id"`
 	Project string          `json:"project"`
 	Folder  string          `json:"folder"`
@@ -91,41 +87,35 @@ func (h *Home) Check(w *Waiting) error {
 	return nil
 }
 
-// shortID shortens a call id to a few characters that are easy to read aloud.
-func shortID(call string, length int) string {
-	raw, _ := hex.DecodeString(call) // made by callID
-	id := make([]byte, 0, length)
-	for _, b := range raw[:length] {
-		id = append(id, shortIDDigits[b%32])
-	}
-	return string(id)
-}
-
 func (h *Home) waitingPath(id string) string { return h.path(dirWaiting, id+".json") }
 
-// hold stores a call until a person approves it. If the same call waits already, hold returns that one.
+// hold stores a call until a person approves it. If the same call waits already or is approved, hold returns that one.
 func (h *Home) hold(e *agentcli.Event, j *Judgement, r *Record) (*Waiting, error) {
-	w := &Waiting{Record: r.ID, At: r.At, AgentID: h.AgentID(e.CLI), Project: r.Project, Folder: r.Folder, Tool: e.Tool, Input: e.Input, Text: e.Input.AppendCanonical(nil),
+	w := &Waiting{ID: r.ID, At: r.At, AgentID: h.AgentID(e.CLI), Project: r.Project, Folder: r.Folder, Tool: e.Tool, Input: e.Input, Text: e.Input.AppendCanonical(nil),
 		Effects: j.Effects, Rule: j.Rule, Message: j.Message}
 	w.Call = h.callID(w)
-	for length := shortIDLength; ; length++ {
-		w.ID = shortID(w.Call, length)
-		other, err := h.WaitingCall(w.ID)
-		if err != nil { // the id is free
-			break
-		}
-		if other.Call == w.Call {
-			return other, nil
+	all := h.WaitingCalls()
+	var same *Waiting
+	for _, other := range all { // equal calls that were made at the same moment have a file each
+		if other.Call == w.Call && !other.over() && (same == nil || other.Approved()) {
+			same = other
 		}
 	}
-	return w, errors.Join(h.forgetOld(), writeJSON(h.waitingPath(w.ID), w, false))
+	if same != nil {
+		return same, nil
+	}
+	return w, errors.Join(h.forgetOld(all), writeJSON(h.waitingPath(w.ID), w, false))
 }
 
-// forgetOld deletes calls that have waited too long, and the oldest ones if there are too many.
-func (h *Home) forgetOld() error {
-	all := h.WaitingCalls()
+// over reports whether the call has waited too long, or its approval has expired.
+func (w *Waiting) over() bool {
+	return !w.Approved() && (!w.Until.IsZero() || time.Now().After(w.Ends()))
+}
+
+// forgetOld deletes the calls that are over, and the oldest ones if there are too many.
+func (h *Home) forgetOld(all []*Waiting) error {
 	for i, w := range all {
-		if !w.Approved() && (time.Now().After(w.Ends()) || len(all)-i >= waitingMax) {
+		if w.over() || !w.Approved() && len(all)-i >= waitingMax {
 			if err := durable.RemoveIfExists(h.waitingPath(w.ID)); err != nil {
 				return err
 			}
@@ -134,9 +124,9 @@ func (h *Home) forgetOld() error {
 	return nil
 }
 
-// WaitingCall returns a waiting call by its short id. Every error matches [ErrNotWaiting].
+// WaitingCall returns a waiting call by its id. Every error matches [ErrNotWaiting].
 func (h *Home) WaitingCall(id string) (*Waiting, error) {
-	if strings.Trim(id, shortIDDigits) != "" || id == "" {
+	if strings.Trim(id, logIDDigits) != "" || id == "" {
 		return nil, fmt.Errorf("%w under the id %.40q", ErrNotWaiting, id)
 	}
 	var w Waiting
@@ -181,13 +171,13 @@ func (h *Home) Approve(w *Waiting, until time.Time, once bool) error {
 	if err := writeJSON(h.waitingPath(w.ID), w, true); err != nil {
 		return err
 	}
-	h.log(&Record{ID: w.Record, Awaits: w.Call, Approval: w.Call, Approver: w.Approver, ApprovedBy: h.Config.Person})
+	h.log(&Record{ID: w.ID, Awaits: w.Call, Approval: w.Call, Approver: w.Approver, ApprovedBy: h.Config.Person})
 	return nil
 }
 
 // Refuse deletes a waiting call. If the agent repeats the call, it waits again.
 func (h *Home) Refuse(w *Waiting) error {
-	h.log(&Record{ID: w.Record, Awaits: w.Call, Decision: effect.Deny})
+	h.log(&Record{ID: w.ID, Awaits: w.Call, Decision: effect.Deny})
 	return durable.RemoveIfExists(h.waitingPath(w.ID))
 }
 
@@ -208,8 +198,7 @@ func (h *Home) spend(ctx context.Context, w *Waiting, n *note, r *Record) error 
 	}
 	r.Proofs = i.Proofs
 	if len(i.Proofs) != 1 || i.Proofs[0].Name != pci.Success.String() {
-		w.Until = time.Time{}
-		return errors.Join(fmt.Errorf("the region refused the approval: %s", i.Proofs[0].Message), writeJSON(h.waitingPath(w.ID), w, false))
+		return errors.Join(fmt.Errorf("the region refused the approval: %s", i.Proofs[0].Message), durable.RemoveIfExists(h.waitingPath(w.ID)))
 	}
 	n.Session = i.Session
 	if w.Once {

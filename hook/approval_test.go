@@ -90,6 +90,23 @@ func TestApproval(t *testing.T) {
 	}
 }
 
+// TestOneIDForACall checks that a call waits under the id that it has in the log, until its approval is over.
+func TestOneIDForACall(t *testing.T) {
+	h := newHome(t)
+	w := waits(t, h, bashBefore("s1", "t1", askedCommand))
+	waits(t, h, bashBefore("s1", "t2", askedCommand))
+	if r := logged(t, h); r[0].ID != w.ID || r[1].Waiting != w.ID || r[1].Awaits != "" {
+		t.Errorf("the call waits as %s, and the log has %+v and %+v; want the id of the first, and that the second only names it", w.ID, r[0], r[1])
+	}
+	if err := h.Approve(w, time.Now().Add(-time.Second), true); err != nil {
+		t.Fatal(err)
+	}
+	next := waits(t, h, bashBefore("s1", "t3", askedCommand))
+	if all := h.WaitingCalls(); next.ID != logged(t, h)[2].ID || len(all) != 1 {
+		t.Errorf("after the approval expired, %d calls wait, the new one as %s; want only the third attempt", len(all), next.ID)
+	}
+}
+
 // TestApprovalForAWhile checks that an approval with a time limit is valid for repeated calls.
 func TestApprovalForAWhile(t *testing.T) {
 	n := region(t)
@@ -173,7 +190,7 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 	j := &Judgement{Decision: effect.Ask}
 	for i := range waitingMax + 5 {
 		e := eventFor(t, bashBefore("s1", "t", askedCommand+strings.Repeat(" ", i)))
-		if _, err := h.hold(e, j, &Record{ID: "r", At: timeText(time.Now().Add(time.Duration(i) * time.Millisecond))}); err != nil {
+		if _, err := h.hold(e, j, &Record{ID: newLogID(), At: timeText(time.Now().Add(time.Duration(i) * time.Millisecond))}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -325,7 +342,7 @@ func TestHomeWithPatternInItsPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	e := &agentcli.Event{CLI: agentcli.Claude, Tool: "Bash"}
-	if _, err := h.hold(e, &Judgement{}, &Record{At: timeText(time.Now())}); err != nil {
+	if _, err := h.hold(e, &Judgement{}, &Record{ID: newLogID(), At: timeText(time.Now())}); err != nil {
 		t.Fatal(err)
 	}
 	if all := h.WaitingCalls(); len(all) != 1 {

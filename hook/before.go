@@ -92,8 +92,15 @@ func (h *Home) needApproval(ctx context.Context, e *agentcli.Event, j *Judgement
 			return h.pass(e, n)
 		}
 		reason = fmt.Sprintf(" A person approved this call, but %v.", err)
+		if w, err = h.hold(e, j, r); err != nil { // if the region refused the approval, this attempt waits for a new one
+			return nil, err
+		}
 	}
-	r.Waiting, r.Awaits, n.Data.Meta["awaits"] = w.ID, w.Call, w.Call
+	if r.Waiting = w.ID; w.ID == r.ID {
+		r.Awaits, n.Data.Meta["awaits"] = w.Call, w.Call
+	} else {
+		n.Data.Meta["repeats"] = w.ID
+	}
 	return &agentcli.Answer{Decision: effect.Deny,
 		Reason: fmt.Sprintf("%s%s Ask the user to run `bizra approve %s` in a terminal, then repeat the same call.", j.reason(), reason, w.ID)}, nil
 }

@@ -29,6 +29,7 @@ const (
 	logInputMax = 32 << 10 // largest input of a call
 	logTextMax  = 4 << 10  // largest string in an input that is longer
 	logIDLength = 8
+	logIDDigits = "abcdefghijklmnopqrstuvwxyz234567"
 	commandMax  = 500 // bytes of [Record.Command]
 	errorMax    = 1 << 10
 )
@@ -67,7 +68,7 @@ type Record struct {
 	Rule         string          `json:"rule,omitempty"`
 	Part         string          `json:"part,omitempty"` // part of the call that the rule matched
 	Message      string          `json:"message,omitempty"`
-	Waiting      string          `json:"waiting,omitempty"` // id for `bizra approve`
+	Waiting      string          `json:"waiting,omitempty"` // id for `bizra approve`: that of the first attempt
 	Awaits       string          `json:"awaits,omitempty"`  // call id of a call that waits, or that a person decided about
 	Micros       int64           `json:"took_us,omitempty"` // time of the decision
 

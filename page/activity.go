@@ -76,14 +76,14 @@ func (r row) More() int { return max(0, len(r.Chips)-chipsInLog) }
 
 // Icon returns the name of the decision's icon.
 func (r row) Icon() string {
-	return cmp.Or(map[string]string{client.CallStopped: "stopped", client.CallWaiting: "clock"}[r.Decision], "done")
+	return cmp.Or(map[string]string{client.CallStopped: "stopped", client.CallWaiting: "clock", client.CallAsked: "clock"}[r.Decision], "done")
 }
 
 func (r row) Verdict() string {
 	if r.Changed {
 		return "Log changed"
 	}
-	return capital(words.Decision(r.Decision))
+	return capital(words.DecisionOf(r.Call))
 }
 
 // Why returns the second line of a call that was stopped or waits.

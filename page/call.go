@@ -58,6 +58,7 @@ type proof struct {
 	Link      string // address of the bundle
 	File      string
 	Command   []piece
+	Fetch     string // command that prints the federation document, if its file is not known
 }
 
 func (h *Handler) proofOf(q *request, c *client.Call) *proof {
@@ -75,6 +76,9 @@ func (h *Handler) proofOf(q *request, c *client.Call) *proof {
 	p.File = fmt.Sprintf("call-%s.json", c.ID)
 	p.Link = "/activity/" + c.ID + "/proof"
 	p.Command = piecesOf("bizra verify "+p.File+" --federation "+cmp.Or(h.cfg.Document, "federation.json"), "")
+	if h.cfg.Document == "" {
+		p.Fetch = strings.TrimSpace("bizra federation show --json " + q.logFlags)
+	}
 	return p
 }
 

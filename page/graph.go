@@ -82,6 +82,8 @@ func (h *Handler) graph(q *request, c *client.Call, f *filter) (*graph, error) {
 			s.Note, s.Class = "stopped", "stop"
 		case is.Decision == client.CallWaiting:
 			s.Note, s.Class = "waits", "wait"
+		case is.Decision == client.CallAsked:
+			s.Note = "asked"
 		case is.Subagent != "":
 			s.Note = "helper"
 		}

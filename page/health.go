@@ -75,7 +75,7 @@ func (s *regionView) confirmation() string {
 	case s.Role != client.RoleVoter:
 		return s.Node + " keeps a copy of the record and has no vote. A machine that votes knows more."
 	case all == 1:
-		return "No other region checks this record. It is proof for you, but not yet for others."
+		return "No other region checks this record. A record that one region keeps is not proof, because its owner could rewrite it."
 	case a.Waiting == 0:
 		return fmt.Sprintf("All calls of region %s are confirmed. A call needs %d of %d regions.", s.Region, a.Needed+1, all)
 	}

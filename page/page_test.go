@@ -149,6 +149,9 @@ func TestPagesWithoutCalls(t *testing.T) {
 			t.Errorf("%s does not say %q:\n%s", path, want, text)
 		}
 	}
+	if text := s.get("/health", http.StatusOK); !strings.Contains(text, "is not proof, because its owner could rewrite it") {
+		t.Errorf("the health of a single region does not say that its record is not proof:\n%s", text)
+	}
 }
 
 func TestFilters(t *testing.T) {

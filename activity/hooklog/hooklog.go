@@ -74,7 +74,7 @@ func add(w *activity.Writer, h *hook.Home, host string, r *hook.Record) error {
 	if r.Awaits != "" && r.Approval != "" {
 		return w.Grant("", r.Awaits, change)
 	}
-	if r.Awaits != "" { // a person refused the newest attempt, which may have another id
+	if r.Awaits != "" { // a person refused the call
 		return w.Answer("", r.Awaits, change)
 	}
 	r.Decision, r.Observed = "", false // only the first line, which is in the proof, says these
@@ -99,8 +99,9 @@ func join(w *activity.Writer, row *activity.Row, r *hook.Record) error {
 func apply(c *client.Call, r *hook.Record) {
 	c.Approve, c.Result, c.TookMillis = cmp.Or(r.Waiting, c.Approve), cmp.Or(r.Result, c.Result), cmp.Or(r.Millis, c.TookMillis)
 	c.Decision, c.Message = cmp.Or(decision(c, r), c.Decision), cmp.Or(c.Message, r.Error)
+	c.ApprovedBy = cmp.Or(c.ApprovedBy, r.ApprovedBy) // the ledger, which may have been read first, does not always name the person
 	if r.Approval != "" && c.Approver == "" {
-		c.Approver, c.ApprovedBy = cmp.Or(r.Approver, client.ApprovalSigned), r.ApprovedBy // the ledger has the signer too
+		c.Approver = cmp.Or(r.Approver, client.ApprovalSigned) // the ledger has the signer too
 		if r.Approval == hook.ApprovalClick {
 			c.Approver = hook.ApprovalClick
 		}
@@ -119,6 +120,8 @@ func decision(c *client.Call, r *hook.Record) string {
 		return client.CallApproved
 	case r.Decision == effect.Allow:
 		return client.CallAllowed
+	case r.Waiting != "" && r.Waiting != r.ID: // the first attempt waits
+		return client.CallAsked
 	case r.Decision == effect.Ask:
 		return client.CallWaiting
 	case r.Decision == effect.Deny:

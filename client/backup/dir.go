@@ -137,6 +137,11 @@ func (d Dir) DocumentText(_ context.Context, digest string) ([]byte, error) {
 	return text, err
 }
 
+// DocumentPath returns the file of the document that [Dir.Document] returned.
+func (d Dir) DocumentPath(doc *federation.Document) string {
+	return d.path(documentsName, documentFile(doc.Digest()))
+}
+
 func documentFile(digest [32]byte) string { return fmt.Sprintf("%x%s", digest, jsonExtension) }
 
 // Tile returns a tile. It cuts a wider one to size if the one asked for was replaced by it. No token is needed.

@@ -118,7 +118,7 @@ Whatever the role, proofs, approvals and changes must be signed.`,
 			}
 			return showf(cmd, map[string]string{"token": secret, "name": name, "role": role.String()}, "%s\n", secret)
 		}}
-	neededFlag(c, "name", "who gets the token", "say who gets the token; the log shows this name")
+	neededFlag(c, "name", "who gets the token", "say who gets the token; the log shows this name\n"+lookalikes()["token add"])
 	neededFlag(c, "role", "what the token allows: agent, reader, approver or operator", "agent, reader, approver or operator")
 	return c
 }

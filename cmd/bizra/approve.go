@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/activity/hooklog"
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/hook"
 	"github.com/bizra/bizra/internal/keyfile"
@@ -36,11 +37,11 @@ func newApprovalsCommand() *cobra.Command {
 				return showf(cmd, all, "no call waits for an approval\n")
 			}
 			return show(cmd, all, func(w io.Writer) {
-				t := table{main: 3}
-				t.add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE")
+				t := table{main: 3, optional: []string{"FOLDER", "RULE", "AGENT", "AGE"}}
+				t.add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
 				for _, w := range all {
 					_, agent, _ := strings.Cut(w.AgentID, ".") // all agents here have the same prefix, the machine's name
-					t.add(w.ID, agent, shortFolder(w.Folder), w.Command(), w.Rule, ageOf(w))
+					t.add(w.ID, agent, shortFolder(w.Folder), w.Command(), w.Rule, ageOf(w), stateOf(w))
 				}
 				t.fit(terminalWidth(cmd.OutOrStdout()))
 				fmt.Fprint(w, t.text())
@@ -48,10 +49,21 @@ func newApprovalsCommand() *cobra.Command {
 		})}
 }
 
-func ageOf(w *hook.Waiting) string {
-	if w.Approved() {
-		return "approved"
+func stateOf(w *hook.Waiting) string {
+	switch {
+	case w.Approved() && w.Once:
+		return "approved once"
+	case w.Approved() && time.Until(w.Until) > 12*time.Hour:
+		return "approved until " + w.Until.Local().Format("Jan 2 15:04")
+	case w.Approved():
+		return "approved until " + w.Until.Local().Format("15:04")
+	case !w.Until.IsZero():
+		return "approval expired"
 	}
+	return "waiting"
+}
+
+func ageOf(w *hook.Waiting) string {
 	at, err := time.Parse(time.RFC3339, w.At)
 	if err != nil {
 		return "-"
@@ -71,21 +83,40 @@ the call: once within an hour, or with --for any number of times until then.
 The key is ~/.bizra/approver.key. It is encrypted, since agents run as the same user and could read it. --key names another
 Ed25519 key with a passphrase, or a public key (*.pub) whose private key an SSH agent holds; add that with "ssh-add -c", so
 that the SSH agent asks you each time.`,
-		Example: `  bizra approve k7f2
-  bizra approve k7f2 --for 1h
-  bizra approve k7f2 --deny`,
-		RunE: withHome(runApprove)}
+		Example: `  bizra approve k7f2mq4x
+  bizra approve k7f2mq4x --for 1h
+  bizra approve k7f2mq4x --deny`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			err := withHome(runApprove)(cmd, args)
+			if isHex(args[0]) && (errors.Is(err, errNotSetUp) || errors.Is(err, hook.ErrNotWaiting)) {
+				return fmt.Errorf("%w\nIf that is the digest of a federation document, use `bizra federation approve %s`", err, args[0])
+			}
+			return err
+		}}
 	restrict(c, "for", c.Flags().Duration("for", 0, "approve every repetition of the call for this long"), fmt.Sprintf("it must be above 0 and at most %v", approveForMax), between(0, approveForMax))
 	c.Flags().Bool("deny", false, "deny the call and remove it from the list")
 	c.Flags().String("key", "", "the approver's key file (default: "+hook.FileApprover+" in ~/.bizra)")
 	return c
 }
 
-func runApprove(cmd *cobra.Command, h *hook.Home, args []string) error {
-	w, err := h.WaitingCall(args[0])
-	if errors.Is(err, hook.ErrNotWaiting) {
-		return fmt.Errorf("%w: `bizra approvals` lists the waiting calls", err)
+// waitingCall returns the waiting call that has an id, or one of whose later attempts has it.
+func waitingCall(h *hook.Home, id string) (*hook.Waiting, error) {
+	w, missing := h.WaitingCall(id)
+	if missing == nil {
+		return w, nil
 	}
+	attempt, err := hooklog.Find(h, func(r *hook.Record) bool { return r.ID == id })
+	if attempt == nil {
+		return nil, cmp.Or(err, fmt.Errorf("%w: `bizra approvals` lists the waiting calls", missing))
+	}
+	if w, err = h.WaitingCall(attempt.Waiting); err != nil {
+		return nil, fmt.Errorf("%w: `bizra log show %s` says what became of it", missing, words.Shell(visible(id)))
+	}
+	return w, nil
+}
+
+func runApprove(cmd *cobra.Command, h *hook.Home, args []string) error {
+	w, err := waitingCall(h, args[0])
 	if err != nil {
 		return err
 	}
@@ -106,11 +137,7 @@ func runApprove(cmd *cobra.Command, h *hook.Home, args []string) error {
 	if err != nil {
 		return err
 	}
-	how := "once"
-	if !w.Once {
-		how = "until " + w.Until.Format("15:04")
-	}
-	return showf(cmd, w, "approved %s: %s in %s\nThe agent can repeat the call now.\n", how, visible(w.Command()), visible(tilde(w.Folder)))
+	return showf(cmd, w, "%s: %s in %s\nThe agent can repeat the call now.\n", stateOf(w), visible(w.Command()), visible(tilde(w.Folder)))
 }
 
 // approve signs an approval of a call. If limit is 0, it is valid for the next attempt, otherwise for all attempts within that time.

@@ -37,7 +37,7 @@ Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
   bizra audit --from http://127.0.0.1:8420 --federation federation.json --dir audit-eu
   bizra audit --from http://10.0.0.7:8420 --federation federation.json --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
 		RunE: runAudit}
-	c.Flags().StringSlice("from", nil, "URL of a node, or of several nodes of one region, separated by commas; or the directory of a backup")
+	c.Flags().StringSlice("from", nil, "URL of a node, or of several nodes of one region, separated by commas; or the directory of a backup (default: $BIZRA_NODE)")
 	c.Flags().String("federation", "", "federation document that you trust (file)")
 	c.Flags().String("dir", "", "folder for the progress of the audit; the next audit continues there")
 	addTokenFlag(c)
@@ -61,6 +61,9 @@ type auditReport struct {
 
 func runAudit(cmd *cobra.Command, _ []string) (err error) {
 	urls := listFlag(cmd, "from")
+	if len(urls) == 0 {
+		urls = namedNodes(cmd)
+	}
 	if len(urls) == 0 {
 		return usagef("--from is missing: give the URL of a node of the region, or the directory of a backup")
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -15,10 +16,12 @@ import (
 	"github.com/bizra/bizra/client/audit"
 	"github.com/bizra/bizra/client/backup"
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -156,9 +159,22 @@ func runRestore(cmd *cobra.Command, args []string) error {
 	return showf(cmd, r, `region %s of %s: %d entries restored, the last of %s
 What the region recorded after that is not in the backup.
 
-If the region still runs:   bizra node --home %s --join MULTIADDR-OF-ANY-NODE
-If all its voters are lost: bizra region recover --home %s --backup %s --operator-key FILE
-`, r.Region, r.Federation, r.Entries, r.LogTime, words.Shell(home), words.Shell(home), words.Shell(args[0]))
+If the region still runs:   bizra node --home %s --join %s
+If all its voters are lost: bizra region recover --home %s --backup %s --operator-key %s
+`, r.Region, r.Federation, r.Entries, r.LogTime, words.Shell(home), voterAddress(report.Document, r.Region), words.Shell(home), words.Shell(args[0]),
+		words.Shell(cmp.Or(textFlag(cmd, "operator-key"), "FILE")))
+}
+
+// voterAddress returns the address of a founding voter for a suggested command. If the document has none, it says where to find one.
+func voterAddress(d *federation.Document, region string) string {
+	if r, ok := d.Region(region); ok {
+		for _, v := range r.Voters {
+			if len(v.Addresses) > 0 {
+				return fmt.Sprintf("%s/p2p/%v", v.Addresses[0], p2p.PeerID(v.NodeKey))
+			}
+		}
+	}
+	return "MULTIADDR    # `bizra status` on any node shows it"
 }
 
 // makeHomeFor invites a new member to the region of a backup, and creates its home.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +16,7 @@ import (
 	"github.com/bizra/bizra/client/backup"
 	"github.com/bizra/bizra/consensus/certificate"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/words"
 )
 
@@ -68,7 +70,7 @@ who gets the bundle can then read them, and nobody can erase them there.`,
 			if err := os.WriteFile(path, text, 0o600); err != nil {
 				return fmt.Errorf("write the bundle: %w", err)
 			}
-			note(cmd, "wrote %s: check it with `bizra verify %s --federation FILE`", path, words.Shell(path))
+			note(cmd, "wrote %s: check it with `%s`", path, strings.Join(checkCommands(cmd, path), " && "))
 			return nil
 		}}
 	readFlags(c)
@@ -80,6 +82,19 @@ who gets the bundle can then read them, and nobody can erase them there.`,
 	c.Flags().Bool("wait", false, "wait until a certificate covers the entry")
 	addWaitTimeout(c)
 	return c
+}
+
+// checkCommands returns the commands that check a saved bundle against the federation document of its source.
+func checkCommands(cmd *cobra.Command, path string) []string {
+	var doc *federation.Document // stays nil after an error, which only makes the advice less precise
+	if from := textFlag(cmd, "from"); from != "" {
+		if doc, _ = backup.Dir(from).Document(cmd.Context()); doc != nil && findDocument(doc) == "" {
+			return []string{"bizra verify " + words.Shell(path) + " --federation " + pathWord(backup.Dir(from).DocumentPath(doc))}
+		}
+	} else if c, err := dial(cmd, -1); err == nil {
+		doc, _, _ = documentInForce(cmd, c)
+	}
+	return verifyCommands(path, doc, nodeOption(cmd))
 }
 
 func withTexts(cmd *cobra.Command, b *certificate.Bundle) ([]byte, error) {
@@ -118,11 +133,12 @@ func addWaitFlags(c *cobra.Command) {
 type waiting struct {
 	finality string
 	timeout  time.Duration
-	failed   error // why the finality was not reached; there is no waiting after that
+	node     string // see [nodeOption]
+	failed   error  // why the finality was not reached; there is no waiting after that
 }
 
 func waitOf(cmd *cobra.Command) *waiting {
-	return &waiting{finality: textFlag(cmd, "wait"), timeout: durationFlag(cmd, "wait-timeout")}
+	return &waiting{finality: textFlag(cmd, "wait"), timeout: durationFlag(cmd, "wait-timeout"), node: nodeOption(cmd)}
 }
 
 // await waits until the receipt has the wanted finality, and returns the new receipt. After the timeout, it returns the last one.
@@ -135,7 +151,7 @@ func (w *waiting) await(ctx context.Context, c *client.Client, r *client.Receipt
 	later, err := c.Await(limited, r.Digest, w.finality)
 	switch {
 	case errors.Is(err, client.ErrNotYet) && ctx.Err() == nil:
-		w.failed = fmt.Errorf("not attested within %v: %s; `bizra bundle %s --wait` continues to wait", w.timeout, whyNotAttested(ctx, c), r.Digest)
+		w.failed = fmt.Errorf("not attested within %v: %s; `bizra bundle %s%s --wait` continues to wait", w.timeout, whyNotAttested(ctx, c), r.Digest, w.node)
 	case err != nil:
 		w.failed = err
 	}

@@ -29,14 +29,10 @@ type calls interface {
 	Close() error
 }
 
-// openCalls opens the index of this machine, or connects to a node if there is --node. If bizra is not set up for this
-// user, it also uses $BIZRA_NODE.
+// openCalls connects to the node that the user named. Without one, it opens the index of this machine.
 func openCalls(cmd *cobra.Command) (calls, error) {
-	if !cmd.Flags().Changed("node") {
-		local, err := openLocalCalls(cmd.Context())
-		if !errors.Is(err, errNotSetUp) || os.Getenv("BIZRA_NODE") == "" {
-			return local, err
-		}
+	if len(namedNodes(cmd)) == 0 {
+		return openLocalCalls(cmd.Context())
 	}
 	c, err := dial(cmd, readRetriesMax)
 	if err != nil {
@@ -54,6 +50,21 @@ func withCalls(run func(cmd *cobra.Command, from calls, args []string) error) fu
 		}
 		return errors.Join(run(cmd, from, args), from.Close())
 	}
+}
+
+// addCallSource adds the flags of a command that reads calls.
+func addCallSource(c *cobra.Command) {
+	addNodeFlag(c)
+	c.Flags().Lookup("node").Usage = "URL of a node whose region's calls you want, or of several, separated by commas (default: $BIZRA_NODE, else the calls of this machine)"
+	addTokenFlag(c)
+}
+
+// regionOf returns a client for the region that has the proofs of the calls. It does not retry.
+func regionOf(cmd *cobra.Command, from calls) (*client.Client, error) {
+	if l, ok := from.(*localCalls); ok && len(namedNodes(cmd)) == 0 {
+		return l.home.Connect(client.Config{RetriesMax: -1, AttemptTimeout: reachWithin, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)}), nil
+	}
+	return dial(cmd, 0)
 }
 
 // localCalls are the calls of this machine's agents, with their folders and commands.
@@ -130,33 +141,20 @@ func searchFresh[T any](ctx context.Context, l *localCalls, q client.ActivityQue
 	return found, err
 }
 
-// Named implements [calls]. The name is an id from the log, an id for `bizra approve`, or a number: 1 is the newest call.
+// Named implements [calls]. The name is an id, or a number: 1 is the newest call.
 func (l *localCalls) Named(ctx context.Context, name string) (*client.Call, error) {
-	q := client.ActivityQuery{Limit: client.PageItemsMax, Decision: client.CallWaiting}
-	n, err := strconv.Atoi(name)
-	if err == nil && n > 0 && n <= client.PageItemsMax {
-		q = client.ActivityQuery{Limit: n}
-	}
-	a, err := l.List(ctx, q)
+	n, _ := strconv.Atoi(name)                                                              // 0 for an id
+	a, err := l.List(ctx, client.ActivityQuery{Limit: min(max(n, 1), client.PageItemsMax)}) // also updates the index
 	if err != nil {
 		return nil, err
 	}
-	if q.Limit == n && len(a.Calls) == n {
+	if n > 0 && len(a.Calls) == n {
 		return &a.Calls[n-1], nil
-	}
-	for _, c := range a.Calls {
-		if c.Approve == name {
-			return &c, nil
-		}
 	}
 	c, err := l.Get(ctx, name)
 	if errors.Is(err, activity.ErrNotFound) {
-		// While a call waited, `bizra log` showed the id for its approval.
-		waited, err := hooklog.Find(l.home, func(r *hook.Record) bool { return name != "" && r.Waiting == name })
-		if waited != nil && err == nil {
-			return l.Get(ctx, waited.ID)
-		}
-		return nil, cmp.Or(err, fmt.Errorf("the log has no call %q: `bizra log` lists the newest", name))
+		_, unreadable := hooklog.Find(l.home, func(r *hook.Record) bool { return r.ID == name }) // a damaged log may have the call
+		return nil, cmp.Or(unreadable, fmt.Errorf("the log has no call %q: `bizra log` lists the newest", name))
 	}
 	return c, err
 }
@@ -165,7 +163,7 @@ func (l *localCalls) Named(ctx context.Context, name string) (*client.Call, erro
 type nodeCalls struct{ *client.Calls }
 
 func (n nodeCalls) Named(ctx context.Context, name string) (*client.Call, error) {
-	c, err := n.Get(ctx, name)
+	c, err := n.Get(ctx, strings.TrimPrefix(name, entryPrefix))
 	return c, ifNotFound(err, "the region has no call %q: give the index of its entry, which `bizra log` shows", name)
 }
 

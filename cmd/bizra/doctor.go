@@ -55,7 +55,7 @@ The exit code is 1 if something does not work, and 0 if there are only warnings.
 		RunE: func(cmd *cobra.Command, folders []string) error {
 			check := checkFolders
 			named := cmd.Flags().Changed("config") || cmd.Flags().Changed("home") || cmd.Flags().Changed("node")
-			if named || os.Getenv("BIZRA_NODE") != "" && len(folders) == 0 && !cmd.Flags().Changed("cli") {
+			if named || len(namedNodes(cmd)) > 0 && len(folders) == 0 && !cmd.Flags().Changed("cli") {
 				check = checkNode
 			}
 			findings, err := check(cmd, folders)

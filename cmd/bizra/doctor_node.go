@@ -268,7 +268,7 @@ func (c *nodeCheck) running(ctx context.Context, to *client.Client) {
 		return
 	}
 	for _, v := range reach.Voters {
-		c.connection(s.Node, &v)
+		c.connection(s, &v)
 	}
 }
 
@@ -338,7 +338,8 @@ func (c *nodeCheck) versions(s *client.Status, peers *client.Peers) {
 	c.add("versions", stateWarning, strings.Join(parts, "; "), "Install the same version on all nodes. New rules come into force only after that.")
 }
 
-func (c *nodeCheck) connection(self string, v *client.VoterReach) {
+func (c *nodeCheck) connection(s *client.Status, v *client.VoterReach) {
+	self := s.Node
 	do := "Start the node if it is down. Otherwise open the port between them, or give it --announce with an address that works."
 	if strings.Contains(v.To.Fault, p2p.ErrCallRefused.Error()) {
 		do = "The port is open, but that node refuses this one: `bizra status` says why."
@@ -349,6 +350,6 @@ func (c *nodeCheck) connection(self string, v *client.VoterReach) {
 	case v.From.Fault != "":
 		c.add("connections", stateFault, fmt.Sprintf("%s cannot connect to %s: %s", v.Name, self, v.From.Fault), do)
 	default:
-		c.add("connections", stateOK, fmt.Sprintf("%s and %s reach each other, at %s and %s", self, v.Name, v.From.Address, v.To.Address), "")
+		c.add("connections", stateOK, fmt.Sprintf("%s and %s reach each other, at %s/p2p/%s and %s/p2p/%s", self, v.Name, v.From.Address, s.PeerID, v.To.Address, v.PeerID), "")
 	}
 }

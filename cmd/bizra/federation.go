@@ -3,12 +3,12 @@ package main
 import (
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/p2p"
 )
 
 func newFederationCommand() *cobra.Command {
@@ -20,7 +20,7 @@ func newFederationCommand() *cobra.Command {
 
 // readDocument reads and checks a federation document.
 func readDocument(path string) (*federation.Document, error) {
-	text, err := readFile(path, federation.DocumentBytesMax, kindDocument, "`bizra federation new` creates a federation document with the name federation.json")
+	text, err := readFile(path, federation.DocumentBytesMax, kindDocument, "`bizra federation new` creates a federation document with the name federation.json, and `bizra federation show --json` prints that of a node")
 	if err != nil {
 		return nil, err
 	}
@@ -66,12 +66,19 @@ func (s documentSummary) writeTo(w io.Writer) {
 }
 
 func newFederationShowCommand() *cobra.Command {
-	return &cobra.Command{Use: "show FILE", Short: "Show the content of a federation document", Args: takes("a federation document"),
-		Long: `show prints the content of a federation document. The document lists the founding voters of each region. "bizra status" shows the
-current voters.`,
-		Example: "  bizra federation show demo/federation.json",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			d, err := readDocument(args[0])
+	c := &cobra.Command{Use: "show [FILE]", Short: "Show the content of a federation document", Args: takesAtMost("a federation document"),
+		Long: `show prints the content of a federation document: FILE, or the one in force at a node. With --json it prints the document itself.
+Before you trust a node's document, compare its digest with one from another source.
+
+The document lists the founding voters of each region. "bizra status" shows the current voters.`,
+		Example: "  bizra federation show demo/federation.json\n  bizra federation show --json --node http://10.0.0.7:8420 > acme.json",
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			var d *federation.Document
+			if len(args) == 1 {
+				d, err = readDocument(args[0])
+			} else {
+				_, d, err = dialForDocument(cmd)
+			}
 			if err != nil {
 				return err
 			}
@@ -84,6 +91,8 @@ current voters.`,
 				printRegions(w, d)
 			})
 		}}
+	addNodeFlag(c)
+	return c
 }
 
 func printRegions(w io.Writer, d *federation.Document) {
@@ -103,7 +112,10 @@ func printRegions(w io.Writer, d *federation.Document) {
 			fmt.Fprintf(w, "  recovery key\t%v\n", r.RecoveryKey)
 		}
 		for _, v := range r.Voters {
-			fmt.Fprintf(w, "  founding voter %s\t%v\t%s\n", v.Name, v.NodeKey, strings.Join(v.Addresses, " "))
+			fmt.Fprintf(w, "  founding voter %s\t%v\n", v.Name, v.NodeKey)
+			for _, a := range v.Addresses {
+				fmt.Fprintf(w, "    address\t%s/p2p/%v\n", a, p2p.PeerID(v.NodeKey))
+			}
 		}
 		if r.Market != nil {
 			fmt.Fprintf(w, "  market\t%s\n", describeMarket(r.Market))

@@ -146,11 +146,14 @@ lists the proposals. The first digits of a digest are enough. If an operator app
 }
 
 func runFederationApprove(cmd *cobra.Command, args []string) error {
+	if !isHex(args[0]) {
+		return usagef("%q is not the digest of a document: `bizra federation status` lists them\n%s", args[0], lookalikes()["federation approve"])
+	}
 	c, was, err := dialForDocument(cmd)
 	if err != nil {
 		return err
 	}
-	if digest := fmt.Sprintf("%x", was.Digest()); args[0] != "" && strings.HasPrefix(digest, args[0]) {
+	if digest := fmt.Sprintf("%x", was.Digest()); strings.HasPrefix(digest, args[0]) {
 		note(cmd, "document %s is in force already", digest)
 		return nil
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/hook"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/userservice"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -141,7 +142,11 @@ func runJoin(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	if !dir.hasRegion() {
-		return errors.New("your agents are not governed yet: run `bizra up` first")
+		address := words.Shell(strings.Join(args, ""))
+		if len(args) == 0 {
+			address = "MULTIADDR"
+		}
+		return fmt.Errorf("your agents are not governed yet: run `bizra up` first\nTo run a node in the peer network instead, use `bizra node --join %s`", address)
 	}
 	now, err := dir.team()
 	if err != nil && !boolFlag(cmd, "leave") {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -77,7 +78,7 @@ func openKey(cmd *cobra.Command, flag, what string) (pci.Signer, error) {
 	}
 	key, err := openKeyFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("--%s: there is no file %s: `bizra keygen --out FILE` creates an agent's key, `bizra federation new` the keys of operators", flag, path)
+		return nil, fmt.Errorf("--%s: there is no file %s: `bizra keygen --out %s` creates an agent's key, `bizra federation new` the keys of operators", flag, path, words.Shell(path))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", flag, err)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -47,10 +46,10 @@ type laptopStatus struct {
 	Calls      []client.Call `json:"calls"`                           // the newest
 }
 
-// wantsLaptop returns the user's home, and whether `bizra status` is about this machine and not about a given node.
+// wantsLaptop returns the user's home, and whether a command is about this machine and not about a given node.
 func wantsLaptop(cmd *cobra.Command) (userHome, bool) {
 	home, err := openUserHome()
-	return home, err == nil && !cmd.Flags().Changed("node") && os.Getenv("BIZRA_NODE") == ""
+	return home, err == nil && len(namedNodes(cmd)) == 0
 }
 
 func runLaptopStatus(cmd *cobra.Command, home userHome) error {

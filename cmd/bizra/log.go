@@ -27,11 +27,12 @@ import (
 func newLogCommand() *cobra.Command {
 	c := group("log", "Show what agents did, and the decisions",
 		`log lists the calls of your agents, the newest last. On your machine it shows folders and commands, with secrets masked.
-With --node it shows the calls of all agents of a region. The region knows what a call did, but not its text.
+With --node or $BIZRA_NODE it shows the calls of all agents of a region. The region knows what a call did, but not its text.
 
   allowed     no rule was against it            stopped      by the rule, so it did not run
   waiting     for a person: "bizra approve"     approved     by a person
   would stop  in the mode "observe"             unchecked    the agent CLI did not ask
+  asked       this attempt only asked for an approval, and another one has the outcome
   …, failed   it ran, and its tool reported a fault
   …, refused  a person refused it in the agent CLI
   …, not run  the agent CLI did not run it
@@ -69,8 +70,7 @@ func addCallFilters(c *cobra.Command) {
 	f.String("tool", "", "only calls of this tool, such as Bash")
 	f.String("session", "", "only calls in this session of the ledger")
 	f.String("text", "", "only calls with these words; ord* finds all words that begin with ord")
-	addNodeFlag(c)
-	addTokenFlag(c)
+	addCallSource(c)
 }
 
 // callQuery returns the query from the filters on the command line.
@@ -114,6 +114,9 @@ func newLogFilter(cmd *cobra.Command) (f logFilter, err error) {
 		return f, usagef("--grep: %v", err)
 	}
 	if folder := textFlag(cmd, "folder"); folder != "" {
+		if len(namedNodes(cmd)) > 0 {
+			return f, usagef("--folder: a region does not know folders: leave out --node, and unset BIZRA_NODE")
+		}
 		f.folder, err = filepath.Abs(folder)
 	}
 	return f, err
@@ -139,6 +142,17 @@ func noteNoCalls(cmd *cobra.Command) {
 	note(cmd, "%s", text)
 }
 
+// noteSource tells a person who has calls on this machine that $BIZRA_NODE chose others.
+func noteSource(cmd *cobra.Command) {
+	nodes := namedNodes(cmd)
+	if len(nodes) == 0 || cmd.Flags().Changed("node") || asJSON(cmd) || terminalWidth(cmd.OutOrStdout()) == 0 {
+		return
+	}
+	if _, err := openHome(); err == nil {
+		note(cmd, "Calls of the region at %s, from $BIZRA_NODE. `BIZRA_NODE= bizra log` shows this machine's.", nodes[0])
+	}
+}
+
 const followEvery = 300 * time.Millisecond
 
 func runLog(cmd *cobra.Command, from calls, _ []string) error {
@@ -159,17 +173,19 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 		return err
 	}
 	follow := boolFlag(cmd, "follow")
+	noteSource(cmd)
 	if len(chosen) == 0 && !asJSON(cmd) {
 		noteNoCalls(cmd)
 		if !follow {
 			return nil
 		}
 	}
-	addCommands(cmd, chosen)
+	addCommands(cmd, from, chosen)
 	if l, ok := from.(*localCalls); ok {
 		markChanged(cmd.Context(), l.home, chosen)
 	}
 	p := newLogPrinter(cmd)
+	p.table.grows = follow
 	if err := p.list(chosen...); err != nil {
 		return err
 	}
@@ -188,9 +204,9 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 }
 
 // addCommands adds the commands that the region has as texts. It ignores a region that does not answer or does not show them.
-func addCommands(cmd *cobra.Command, calls []client.Call) {
-	if c, err := dial(cmd, 0); err == nil {
-		c.AddCommands(cmd.Context(), calls, tokenOf(cmd))
+func addCommands(cmd *cobra.Command, from calls, list []client.Call) {
+	if c, err := regionOf(cmd, from); err == nil {
+		c.AddCommands(cmd.Context(), list, tokenOf(cmd))
 		c.Close()
 	}
 }
@@ -200,11 +216,17 @@ func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []client.Call) {
 	if p.json != nil {
 		return
 	}
-	if p.narrow() {
-		note(cmd, "Agent, effect and rule need %d columns; `bizra log show ID` has them.", narrowWidth)
+	details := func(c *client.Call) string {
+		return "`bizra log show " + words.Shell(visible(c.ID)) + nodeOption(cmd) + "`"
 	}
-	if slices.ContainsFunc(calls, func(c client.Call) bool { return c.Changed }) {
-		note(cmd, "The log of this machine was CHANGED: `bizra log show ID` compares a call with its signed proof, and `bizra doctor` all of them.")
+	if len(p.table.same) > 0 {
+		note(cmd, "In all rows: %s.", strings.Join(p.table.same, ", "))
+	}
+	if len(p.table.omitted) > 0 {
+		note(cmd, "No room for %s: %s shows everything about a call.", strings.Join(p.table.omitted, ", "), details(&calls[len(calls)-1]))
+	}
+	if i := slices.IndexFunc(calls, func(c client.Call) bool { return c.Changed }); i >= 0 {
+		note(cmd, "The log of this machine was CHANGED: %s compares a call with its signed proof, and `bizra doctor` all of them.", details(&calls[i]))
 	}
 }
 
@@ -269,8 +291,6 @@ func newLogPrinter(cmd *cobra.Command) *logPrinter {
 	return p
 }
 
-const narrowWidth = 110 // narrower terminals have no room for agent, effect and rule; `bizra log show` prints them
-
 func (p *logPrinter) list(calls ...client.Call) error {
 	if p.json != nil {
 		for i := range calls {
@@ -286,32 +306,22 @@ func (p *logPrinter) list(calls ...client.Call) error {
 	first := p.table.widths == nil
 	if first {
 		folder := "FOLDER"
-		if !slices.ContainsFunc(calls, func(c client.Call) bool { return c.Folder != "" }) {
-			folder = "MACHINE" // a region does not know folders
+		p.table.main, p.table.optional = 4, []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
+		if !slices.ContainsFunc(calls, func(c client.Call) bool { return c.Folder != "" }) { // a region knows neither folders nor most commands
+			folder, p.table.optional = "MACHINE", []string{"EFFECT", "MACHINE", "AGENT", "RULE"}
 		}
-		p.row("ID", "TIME", folder, "AGENT", "COMMAND", "EFFECT", "DECISION", "RULE")
+		p.table.shared = []string{folder, "AGENT"}
+		p.table.add("ID", "TIME", folder, "AGENT", "COMMAND", "EFFECT", "DECISION", "RULE")
 	}
 	for i := range calls {
 		c := &calls[i]
-		p.row(cmp.Or(c.Approve, c.ID), shortTime(c.At), cmp.Or(shortFolder(c.Folder), words.Machine(c)), cmp.Or(c.Agent, c.AgentID), cmp.Or(c.Command, c.Tool), mainEffect(c), outcome(c), c.Rule)
+		p.table.add(c.ID, shortTime(c.At), cmp.Or(shortFolder(c.Folder), words.Machine(c)), cmp.Or(c.Agent, c.AgentID), cmp.Or(c.Command, c.Tool), mainEffect(c), outcome(c), c.Rule)
 	}
 	if first {
 		p.table.fit(p.width)
 	}
 	_, err := io.WriteString(p.out, p.table.text())
 	return err
-}
-
-func (p *logPrinter) narrow() bool { return p.width > 0 && p.width < narrowWidth }
-
-func (p *logPrinter) row(id, time, folder, agent, command, effect, decision, rule string) {
-	if p.narrow() {
-		p.table.main = 3
-		p.table.add(id, time, folder, command, decision)
-		return
-	}
-	p.table.main = 4
-	p.table.add(id, time, folder, agent, command, effect, decision, rule)
 }
 
 // shortTime omits the date if it is today.
@@ -329,7 +339,7 @@ func shortFolder(path string) string { return cutFront(tilde(path), folderShownM
 
 func mainEffect(c *client.Call) string {
 	if c.Main == nil {
-		return ""
+		return "none"
 	}
 	return effectText(*c.Main)
 }
@@ -343,7 +353,7 @@ func effectText(e effect.Effect) string {
 
 // outcome returns the decision about a call, and what else stopped it.
 func outcome(c *client.Call) string {
-	text := words.Decision(c.Decision)
+	text := words.DecisionOf(c)
 	switch c.Result {
 	case hook.ResultFailed, hook.ResultRefused:
 		text += ", " + c.Result
@@ -375,7 +385,7 @@ func newLogAgentsCommand() *cobra.Command {
 				return nil
 			}
 			return show(cmd, append([]client.AgentCalls{}, agents...), func(w io.Writer) {
-				var t table
+				t := table{main: 1}
 				t.add("AGENT", "PERSON", "CALLS", "STOPPED", "WAITING", "LAST")
 				for _, a := range agents {
 					t.add(a.AgentID, a.Person, strconv.FormatInt(a.Calls, 10), strconv.FormatInt(a.Stopped, 10), strconv.FormatInt(a.Waiting, 10),

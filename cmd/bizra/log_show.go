@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -17,49 +19,62 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/hook"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/internal/words"
 )
 
 func newLogShowCommand() *cobra.Command {
 	c := &cobra.Command{Use: "show N|ID", Short: "Show everything about one call", Args: takes("a number (1 is the newest call) or an id"),
 		Long: `show prints what one call would do, the decision and its reason, who approved it, its place in the ledger, which regions
-have confirmed it, and how to verify that. With --node, N is the index of the call's entry.`,
+have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the index of the call's entry.`,
 		Example: "  bizra log show 1",
-		RunE: withCalls(func(cmd *cobra.Command, from calls, args []string) error {
-			c, err := from.Named(cmd.Context(), args[0])
+		RunE: func(cmd *cobra.Command, args []string) error {
+			from, err := callsWith(cmd, args[0])
 			if err != nil {
 				return err
 			}
-			one := []client.Call{*c}
-			addCommands(cmd, one)
-			s := &shownCall{Call: &one[0], document: "FILE", width: terminalWidth(cmd.OutOrStdout())}
-			if l, ok := from.(*localCalls); ok {
-				h := userHome(l.home.Dir)
-				if joined, err := h.team(); err == nil && joined == nil && h.hasRegion() {
-					s.document = tilde(h.path(dirRegion, home.FileDocument))
-				}
-				found, err := hooklog.Find(l.home, func(r *hook.Record) bool { return r.ID == c.ID })
-				if err != nil {
-					return err
-				}
-				if found != nil {
-					s.Input, s.home, s.record = found.Input, l.home, found
-					waiting, err := l.home.Unproven()
-					if err != nil {
-						return err
-					}
-					s.lost = !waiting[c.ID] && found.Error == ""
-				}
-			}
-			if f := cmd.Flags().Lookup("node"); f.Changed {
-				s.node = " --node " + strings.Trim(f.Value.String(), "[]")
-			}
-			s.askRegion(cmd)
-			return show(cmd, s, s.writeTo)
-		})}
-	addNodeFlag(c)
-	addTokenFlag(c)
+			return errors.Join(runLogShow(cmd, from, args[0]), from.Close())
+		}}
+	addCallSource(c)
 	return c
+}
+
+// callsWith is openCalls for one call. Only this machine knows the ids in its log, so it answers for them even if the user named a node.
+func callsWith(cmd *cobra.Command, name string) (calls, error) {
+	if _, err := strconv.Atoi(strings.TrimPrefix(name, entryPrefix)); err != nil {
+		if l, err := openLocalCalls(cmd.Context()); !errors.Is(err, errNotSetUp) {
+			return l, err
+		}
+	}
+	return openCalls(cmd)
+}
+
+func runLogShow(cmd *cobra.Command, from calls, name string) error {
+	c, err := from.Named(cmd.Context(), name)
+	if err != nil {
+		return err
+	}
+	one := []client.Call{*c}
+	addCommands(cmd, from, one)
+	s := &shownCall{Call: &one[0], node: nodeOption(cmd), width: terminalWidth(cmd.OutOrStdout())}
+	if l, ok := from.(*localCalls); ok {
+		if usual, err := targets(cmd); err == nil && len(namedNodes(cmd)) == 0 && !slices.Contains(l.home.Config.Nodes, usual[0]) {
+			s.node = " --node " + words.Shell(strings.Join(l.home.Config.Nodes, ","))
+		}
+		found, err := hooklog.Find(l.home, func(r *hook.Record) bool { return r.ID == c.ID })
+		if err != nil {
+			return err
+		}
+		if found != nil {
+			s.Input, s.home, s.record = found.Input, l.home, found
+			waiting, err := l.home.Unproven()
+			if err != nil {
+				return err
+			}
+			s.lost = !waiting[c.ID] && found.Error == ""
+		}
+	}
+	s.askRegion(cmd, from)
+	return show(cmd, s, s.writeTo)
 }
 
 // shownCall is the output of `bizra log show --json`.
@@ -73,16 +88,16 @@ type shownCall struct {
 	Rules string `json:"rules,omitempty"` // the constitution that decided about the call
 	Log   string `json:"log,omitempty"`   // whether the log of this machine says the same as the proof
 
-	width    int          // of the terminal; 0 if there is none
-	home     *hook.Home   // nil if the call is not in the log of this machine
-	record   *hook.Record // the same
-	lost     bool         // its proof does not wait to be submitted
-	node     string       // the option --node as on the command line, or ""
-	document string       // file with the federation document
+	width    int                  // of the terminal; 0 if there is none
+	home     *hook.Home           // nil if the call is not in the log of this machine
+	record   *hook.Record         // the same
+	lost     bool                 // its proof does not wait to be submitted
+	node     string               // the option --node for the suggested commands, or ""
+	document *federation.Document // nil if the region did not answer
 }
 
 // askRegion finds out which regions have confirmed the call. It ignores a region that does not answer.
-func (s *shownCall) askRegion(cmd *cobra.Command) {
+func (s *shownCall) askRegion(cmd *cobra.Command, from calls) {
 	s.ConfirmedBy = []string{}
 	if s.Digest == "" {
 		return
@@ -90,15 +105,16 @@ func (s *shownCall) askRegion(cmd *cobra.Command) {
 	if s.home != nil {
 		s.Log = "not checked: the region does not answer, or has not signed the entry yet"
 	}
-	c, err := dial(cmd, 0)
+	c, err := regionOf(cmd, from)
 	if err != nil {
 		return
 	}
+	defer c.Close()
 	doc, _, err := documentInForce(cmd, c)
 	if err != nil {
 		return
 	}
-	s.Regions = len(doc.Regions)
+	s.Regions, s.document = len(doc.Regions), doc
 	text, err := c.Bundle(cmd.Context(), s.Digest, false)
 	s.Earlier = errors.Is(err, client.ErrNotFound)
 	if err == nil {
@@ -180,6 +196,8 @@ func (s *shownCall) writeTo(w io.Writer) {
 		line("approval", "signed by %s", s.Approver)
 	case s.Approve != "":
 		line("approval", "none yet: bizra approve %s", s.Approve)
+	case s.Decision == client.CallAsked && s.record != nil:
+		line("approval", "this attempt repeats a call that waited: `bizra log show %s`", s.record.Waiting)
 	case s.Decision == client.CallWaiting:
 		line("approval", "none yet: the agent CLI asks its user")
 	}
@@ -223,7 +241,9 @@ func (s *shownCall) writeProof(line func(name, format string, args ...any)) {
 		line("confirmed", "not yet by other regions")
 	}
 	line("verify", "bizra bundle %s%s --wait --out call.json", s.Digest, s.node)
-	line(" ", "bizra verify call.json --federation %s", s.document)
+	for _, command := range verifyCommands("call.json", s.document, s.node) {
+		line(" ", "%s", command)
+	}
 	if s.Command == "" { // only the agent's machine has the command; the region may have texts beside the proof
 		line("texts", "bizra text show %s%s", s.Digest, s.node)
 	}

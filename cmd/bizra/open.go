@@ -37,7 +37,7 @@ for you, and problems of the record.
 
 The address works only once, so that nobody else can use it. For another browser, run the command again.
 
-With --node, the pages show the calls of all agents of a region. If the region requires a reader key, name yours with --reader.`,
+With --node or $BIZRA_NODE, the pages show the calls of all agents of a region. If the region requires a reader key, name yours with --reader.`,
 		Example: `  bizra open
   bizra open --node http://10.0.0.7:8420 --reader reader.key`,
 		RunE: runOpen}
@@ -85,8 +85,8 @@ func runOpen(cmd *cobra.Command, _ []string) error {
 func localPages(calls *localCalls) page.Config {
 	cfg := page.Config{Region: calls.home.Connect(pageClient(calls.home.Config.Nodes)), Calls: checkedCalls{calls}, Approvals: pageApprovals{calls.home},
 		Unreachable: "Run `bizra up`, or `bizra status` to see why."}
-	if document := filepath.Join(calls.home.Dir, dirRegion, home.FileDocument); exists(document) {
-		cfg.Document = tilde(document)
+	if document := filepath.Join(calls.home.Dir, dirRegion, home.FileDocument); exists(document) && !exists(filepath.Join(calls.home.Dir, fileTeam)) {
+		cfg.Document = pathWord(document)
 	}
 	return cfg
 }

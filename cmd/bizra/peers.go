@@ -15,7 +15,9 @@ import (
 func newPeersCommand() *cobra.Command {
 	c := &cobra.Command{Use: "peers", Short: "List the nodes that a node knows, with their state and score", Args: takes(),
 		Long: `peers lists the nodes that a node knows, connected or not. STATE comes from heartbeats: alive, suspect, left or unknown. A SCORE
-below 0 means that the peer misbehaved. The lines below the table give the reasons.`,
+below 0 means that the peer misbehaved. The lines below the table give the reasons.
+
+"bizra node --join" and "bizra join" accept an ADDRESS as it is. Its last part is the peer ID.`,
 		Example: "  bizra peers\n  bizra peers --json",
 		RunE:    shows((*client.Client).Peers, printPeers)}
 	addNodeFlag(c)
@@ -23,15 +25,15 @@ below 0 means that the peer misbehaved. The lines below the table give the reaso
 }
 
 func printPeers(w io.Writer, peers *client.Peers) {
-	fmt.Fprintln(w, "NAME\tREGION\tROLE\tSTATE\tCONNECTED\tSCORE\tLATENCY\tVERSION\tPEER ID\tADDRESSES")
+	fmt.Fprintln(w, "NAME\tREGION\tROLE\tSTATE\tCONNECTED\tSCORE\tLATENCY\tVERSION\tADDRESS")
 	for i := range peers.Peers {
 		p := &peers.Peers[i]
 		latency := "-"
 		if p.RTTMillis > 0 {
 			latency = fmt.Sprintf("%.1f ms", p.RTTMillis)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%v\t%s\t%s\t%s\t%s\t%s\n", cmp.Or(p.Name, "-"), cmp.Or(p.Region, "-"), cmp.Or(p.Role, "-"), cmp.Or(p.State, "-"), p.Connected,
-			scoreText(p), latency, cmp.Or(p.Version, "-"), p.PeerID, cmp.Or(strings.Join(p.Addresses, " "), "-"))
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%v\t%s\t%s\t%s\t%s\n", cmp.Or(p.Name, "-"), cmp.Or(p.Region, "-"), cmp.Or(p.Role, "-"), cmp.Or(p.State, "-"), p.Connected,
+			scoreText(p), latency, cmp.Or(p.Version, "-"), cmp.Or(strings.Join(p.Addresses, " "), "unknown; its peer ID is "+p.PeerID))
 	}
 	for i := range peers.Peers {
 		for _, why := range peers.Peers[i].Why {

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -34,12 +35,25 @@ func addNodeFlag(cmd *cobra.Command) {
 	cmd.Flags().StringSlice("node", nil, "URL of a node, or of several nodes of one region, separated by commas (default: $BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
 }
 
-// targets returns the nodes from the command line or the environment.
-func targets(cmd *cobra.Command) ([]string, error) {
-	nodes := listFlag(cmd, "node")
-	if len(nodes) == 0 && os.Getenv("BIZRA_NODE") != "" {
-		nodes = strings.Split(os.Getenv("BIZRA_NODE"), ",")
+// namedNodes returns the nodes in --node, otherwise those in $BIZRA_NODE, otherwise none.
+func namedNodes(cmd *cobra.Command) []string {
+	if cmd.Flags().Changed("node") {
+		return listFlag(cmd, "node")
 	}
+	return strings.FieldsFunc(os.Getenv("BIZRA_NODE"), func(r rune) bool { return r == ',' })
+}
+
+// nodeOption returns --node as it is on the command line, or "". A suggested command needs it to reach the same node.
+func nodeOption(cmd *cobra.Command) string {
+	if !cmd.Flags().Changed("node") {
+		return ""
+	}
+	return " --node " + words.Shell(strings.Join(namedNodes(cmd), ","))
+}
+
+// targets returns the nodes that a command uses: those that the user named, otherwise the user's service, otherwise the default.
+func targets(cmd *cobra.Command) ([]string, error) {
+	nodes := namedNodes(cmd)
 	if len(nodes) == 0 {
 		nodes = []string{nodeDefault}
 		if home, err := openUserHome(); err == nil && exists(home.path(fileSocket)) {
@@ -117,7 +131,7 @@ func explained(cmd *cobra.Command, err error) error {
 		return err
 	}
 	start := ": is one running there? Start one"
-	if !cmd.Flags().Changed("node") && os.Getenv("BIZRA_NODE") == "" { // the node might be the user's service
+	if len(namedNodes(cmd)) == 0 { // the node might be the user's service
 		if _, herr := openUserHome(); herr != nil {
 			return herr
 		}

@@ -62,7 +62,7 @@ Never readmit a region that works. It would forget what it voted for, which coun
 	addNodeFlag(readmitting)
 	readmitting.Flags().String("federation", "", "the federation document that the other regions use, if the node does not have it yet")
 	neededFlag(readmitting, "out", "file to write; it must not exist", "name the file to write")
-	readmitting.Flags().StringArray("address", nil, "`multiaddr` without /p2p, where the other regions can reach the voter (default: those in the document); may be repeated")
+	readmitting.Flags().StringArray("address", nil, "`multiaddr` where the other regions can reach the voter (default: those in the document); may be repeated")
 	return group("region", "Recover a region that lost most of its disks, or that lied", "These commands are for a whole region.",
 		"  bizra region recover --home demo/eu-1 --operator-key operators/eu.key", recovering, readmitting)
 }
@@ -99,7 +99,11 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 	if !pci.DecodeHex(keeps.Root[:], root) {
 		return fmt.Errorf("the node sent an invalid root for the first %d entries of its ledger: %q", keeps.Entries, root)
 	}
-	next, err := offline.Readmission(h, inForce, keeps, listFlag(cmd, "address"))
+	addresses, err := addressFlag(cmd, h.NodeKey.Public())
+	if err != nil {
+		return err
+	}
+	next, err := offline.Readmission(h, inForce, keeps, addresses)
 	if err == nil {
 		err = writeDocument(out, next)
 	}

@@ -1,14 +1,12 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -77,10 +75,10 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 		return code
 	}
 	if code == exitCosign { // nothing went wrong
-		fmt.Fprintln(errOut, err)
+		note(root, "%v", err)
 		return code
 	}
-	fmt.Fprintf(errOut, "bizra: %v\n", err)
+	note(root, "bizra: %v", err)
 	if code == exitUsage {
 		fmt.Fprintf(errOut, "See `%s --help`.\n", cmd.CommandPath())
 	}
@@ -108,7 +106,10 @@ Environment variables:
 	root.PersistentFlags().Bool("json", false, "print JSON, for errors too")
 	root.Version = programVersion()
 	root.SilenceUsage, root.SilenceErrors = true, true
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if before := cmd.Flags().Args(); cmd.HasSubCommands() && cmd.Args(cmd, before) != nil { // the flag is for a command that does not exist
+			return cmd.Args(cmd, before)
+		}
 		var invalid *pflag.InvalidValueError
 		switch {
 		case !errors.As(err, &invalid):
@@ -137,6 +138,7 @@ Environment variables:
 		}
 	}
 	root.AddCommand(newServiceCommand(), newVersionCommand(), newManCommand())
+	tellApart(root)
 	fitHelp(root)
 	return root
 }
@@ -148,20 +150,12 @@ func group(use, short, long, example string, subs ...*cobra.Command) *cobra.Comm
 			if len(args) == 0 {
 				return nil
 			}
-			return usagef("%s has no command %q%s", cmd.CommandPath(), args[0], didYouMean(cmd, args[0]))
+			return usagef("%s has no command %q%s", cmd.CommandPath(), args[0], instead(cmd, args))
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
 	c.SuggestionsMinimumDistance = 2
 	c.AddCommand(subs...)
 	return c
-}
-
-// didYouMean suggests the subcommands with a similar name, or returns "".
-func didYouMean(c *cobra.Command, name string) string {
-	if near := c.SuggestionsFor(name); len(near) > 0 {
-		return "; did you mean " + strings.Join(near, " or ") + "?"
-	}
-	return ""
 }
 
 // takes requires exactly these arguments.
@@ -194,11 +188,9 @@ func show(cmd *cobra.Command, v any, text func(w io.Writer)) error {
 	if asJSON(cmd) {
 		return newJSONEncoder(cmd.OutOrStdout()).Encode(v)
 	}
-	var b bytes.Buffer
-	w := tabwriter.NewWriter(&b, 0, 0, len(columnGap), ' ', 0)
-	text(w)
-	w.Flush()
-	_, err := b.WriteTo(cmd.OutOrStdout())
+	var b strings.Builder
+	text(&b)
+	_, err := io.WriteString(cmd.OutOrStdout(), laidOut(b.String(), terminalWidth(cmd.OutOrStdout())))
 	return err
 }
 
@@ -209,5 +201,5 @@ func showf(cmd *cobra.Command, v any, format string, args ...any) error {
 
 // note prints a remark to standard error.
 func note(cmd *cobra.Command, format string, args ...any) {
-	fmt.Fprintf(cmd.ErrOrStderr(), format+"\n", args...)
+	fmt.Fprintln(cmd.ErrOrStderr(), folded(fmt.Sprintf(format, args...), terminalWidth(cmd.ErrOrStderr())))
 }

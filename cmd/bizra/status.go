@@ -134,8 +134,14 @@ func printAttestation(w io.Writer, s *client.Status) {
 	if a.Certified > 0 {
 		certified = fmt.Sprintf("%s, until %s", entries(a.Certified), a.Time)
 	}
-	if a.Needed > 0 {
+	switch {
+	case a.Needed == 0:
+	case a.Waiting > 0:
 		certified += fmt.Sprintf("; %s for the votes of %s", words.Count(a.Waiting, "seal waits", "seals wait"), words.Count(a.Needed, "other region", "other regions"))
+	case a.Certified < s.Ledger.Size:
+		certified += "; the next certificate covers " + words.Count(s.Ledger.Size-a.Certified, "more entry", "more entries")
+	case a.Certified > 0:
+		certified += "; all entries are certified"
 	}
 	fmt.Fprintf(w, "certified\t%s\n", certified)
 	if len(a.Missing) > 0 {
@@ -155,6 +161,9 @@ func printAttestation(w io.Writer, s *client.Status) {
 	}
 	for i := range s.Regions {
 		r := &s.Regions[i]
+		if s.Role != client.RoleVoter && !r.Evidence {
+			continue // only voters follow other regions
+		}
 		fmt.Fprintf(w, "region %s\t%s\n", r.Region, regionText(r))
 		if text := votesText(r); text != "" {
 			fmt.Fprintf(w, "\t%s\n", text)

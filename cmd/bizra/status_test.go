@@ -132,3 +132,25 @@ func TestEventsForPeople(t *testing.T) {
 		}
 	}
 }
+
+// TestStatusOfAHealthyNode checks that a node without trouble uses none of the words for which the docs have a repair.
+func TestStatusOfAHealthyNode(t *testing.T) {
+	for _, c := range []struct {
+		role    string
+		entries int64
+		want    string
+	}{
+		{client.RoleVoter, 7, "; all entries are certified"},
+		{client.RoleVoter, 9, "; the next certificate covers 2 more entries"},
+		{client.RoleMember, 7, "; all entries are certified"},
+	} {
+		s := &client.Status{Role: c.role, Ready: true, Raft: client.RaftStatus{State: "leader", Leader: "k1"}, Attestation: client.AttestationStatus{Certified: 7, Needed: 2},
+			Regions: []client.RegionStatus{{Region: "us", Following: c.role == client.RoleVoter}}}
+		s.Ledger.Size = c.entries
+		var out strings.Builder
+		printStatus(&out, s)
+		if text := out.String(); !strings.Contains(text, c.want) || strings.Contains(text, "wait") || strings.Contains(text, "not followed") {
+			t.Errorf("a %s with %d entries: want %q and no trouble in\n%s", c.role, c.entries, c.want, text)
+		}
+	}
+}

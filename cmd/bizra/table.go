@@ -3,6 +3,7 @@ package main
 import (
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -11,18 +12,25 @@ import (
 
 const columnGap = "  "
 
-// table prints rows in columns that fit the width of a terminal. If the table is too wide, it cuts the widest column.
-// The main column may be twice as wide as the columns before it.
+// table prints rows in columns that fit the width of a terminal. The first row has the names of the columns. If the table is too
+// wide, it leaves out columns. It cuts only the main column, because half an effect or half a rule says nothing.
 type table struct {
-	main   int // index of the main column
-	widths []int
-	whole  bool // do not cut cells
-	rows   [][]string
+	main     int      // index of the main column
+	optional []string // columns that may be left out, the most important first
+	shared   []string // optional columns that are left out first if all rows agree
+	grows    bool     // more rows follow after fit, so nothing is known about all rows
+	rows     [][]string
+
+	// The results of fit.
+	widths  []int    // 0 for a column that is left out
+	whole   bool     // do not cut cells
+	same    []string // name and value of the columns that are left out because all rows agree
+	omitted []string // names of the other columns that are left out
 }
 
 const (
-	mainWeight = 2
-	paddedMax  = 60 // longest padding in a table that is not cut, so that one long command does not push the next column out of sight
+	mainWidthMin = 20 // an optional column must leave this much to the main one
+	paddedMax    = 60 // longest padding in a table that is not cut, so that one long command does not push the next column out of sight
 )
 
 func (t *table) add(cells ...string) {
@@ -33,34 +41,59 @@ func (t *table) add(cells ...string) {
 	t.rows = append(t.rows, row)
 }
 
-// fit sets the widths of the columns for the rows so far. With a width of 0, it cuts nothing.
+// fit chooses the columns and their widths for the rows so far. With a width of 0, it keeps everything.
 func (t *table) fit(width int) {
-	t.widths = make([]int, len(t.rows[0]))
-	total := len(columnGap) * (len(t.widths) - 1)
-	for i := range t.widths {
-		for _, row := range t.rows {
-			t.widths[i] = max(t.widths[i], utf8.RuneCountInString(row[i]))
-		}
-		if t.whole = width == 0; t.whole {
-			t.widths[i] = min(t.widths[i], paddedMax)
-		}
-		total += t.widths[i]
-	}
-	for ; width > 0 && total > width; total-- {
-		widest, most := 0, 0
+	names := t.rows[0]
+	t.widths, t.whole = widthsOf(t.rows), width == 0
+	if t.whole {
 		for i, w := range t.widths {
-			if i != t.main {
-				w *= mainWeight
-			}
-			if w >= most {
-				widest, most = i, w
-			}
+			t.widths[i] = min(w, paddedMax)
 		}
-		if t.widths[widest] <= 1 {
-			return
-		}
-		t.widths[widest]--
+		return
 	}
+	if lineWidth(t.widths) <= width {
+		return
+	}
+	wanted := slices.Clone(t.widths)
+	t.widths[t.main] = min(wanted[t.main], mainWidthMin)
+	for _, name := range t.optional {
+		t.widths[slices.Index(names, name)] = 0
+	}
+	for _, name := range t.optional {
+		i := slices.Index(names, name)
+		value := t.rows[len(t.rows)-1][i]
+		switch {
+		case !t.grows && value != "" && slices.Contains(t.shared, name) && !slices.ContainsFunc(t.rows[1:], func(row []string) bool { return row[i] != value }):
+			t.same = append(t.same, strings.ToLower(name)+" "+value)
+		case lineWidth(t.widths)+len(columnGap)+wanted[i] <= width:
+			t.widths[i] = wanted[i]
+		default:
+			t.omitted = append(t.omitted, name)
+		}
+	}
+	t.widths[t.main] = max(min(wanted[t.main], t.widths[t.main]+width-lineWidth(t.widths)), len(names[t.main]))
+}
+
+// widthsOf returns the length of the longest cell in each column.
+func widthsOf(rows [][]string) []int {
+	widths := make([]int, len(rows[0]))
+	for _, row := range rows {
+		for i, cell := range row {
+			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
+		}
+	}
+	return widths
+}
+
+// lineWidth returns the width of a line with these columns.
+func lineWidth(widths []int) int {
+	total := -len(columnGap)
+	for _, w := range widths {
+		if w > 0 {
+			total += w + len(columnGap)
+		}
+	}
+	return total
 }
 
 // text returns the rows and clears the table.
@@ -69,13 +102,13 @@ func (t *table) text() string {
 	for _, row := range t.rows {
 		line := ""
 		for i, cell := range row {
-			if i > 0 {
-				line += columnGap
+			if t.widths[i] == 0 {
+				continue
 			}
-			if !t.whole {
+			if !t.whole && i == t.main {
 				cell = cut(cell, t.widths[i])
 			}
-			line += cell + strings.Repeat(" ", max(t.widths[i]-utf8.RuneCountInString(cell), 0))
+			line += cell + strings.Repeat(" ", max(t.widths[i]-utf8.RuneCountInString(cell), 0)) + columnGap
 		}
 		b.WriteString(strings.TrimRight(line, " ") + "\n")
 	}

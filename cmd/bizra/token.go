@@ -35,7 +35,7 @@ ledger, with their payloads, until the token expires. The region's nodes must ha
 			return showf(cmd, map[string]string{"token": token, "expires": expires.UTC().Format(time.RFC3339)}, "%s\n", token)
 		}}
 	c.Flags().String("key", "", "reader key (file)")
-	neededFlag(c, "origin", "region whose entries you want to read: FEDERATION/REGION", "name the region whose entries you want to read, such as demo/eu")
+	neededFlag(c, "origin", "region whose entries you want to read: FEDERATION/REGION", "name the region whose entries you want to read, such as demo/eu\n"+lookalikes()["token"])
 	restrict(c, "valid", c.Flags().Duration("valid", time.Hour, "how long the token is valid, at most a week"),
 		fmt.Sprintf("it must be from 1s to %v", client.ReaderTokenLongest), between(time.Second, client.ReaderTokenLongest))
 	c.AddCommand(newTokenAddCommand())

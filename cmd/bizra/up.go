@@ -35,7 +35,7 @@ func newUpCommand() *cobra.Command {
 From then on, harmful tool calls are denied, and you are asked about doubtful ones. "bizra log" shows what happened.
 
 Run it again at any time: it upgrades the service to this version, repairs what is missing, and changes nothing else.
-"bizra down" undoes it.
+"bizra down" stops the service and removes the hook. It keeps your keys and records.
 
 A record that only this machine keeps is committed, not attested: you could rewrite it. It becomes proof when other
 regions check it. "bizra join" sends your records to a team's region.`,
@@ -135,7 +135,7 @@ func (u *upRun) ask() (bool, error) {
 	case !u.terminal:
 		return false, fmt.Errorf("`bizra up` adds its hook to these settings, and there is no terminal to ask you:\n%sRun it in a terminal, or confirm with --yes", text.String())
 	}
-	note(u.cmd, "bizra adds its hook to the settings of your agent CLIs. It keeps everything else in them, and \"bizra down\" removes it again.\n%s", strings.TrimSuffix(text.String(), "\n"))
+	note(u.cmd, "bizra adds its hook to the settings of your agent CLIs.\nIt keeps everything else in them, and \"bizra down\" removes it again.\n%s", strings.TrimSuffix(text.String(), "\n"))
 	return confirm(u.cmd, "Go on?", true)
 }
 
@@ -162,7 +162,7 @@ func (u *upRun) agreeToNewLedger() (bool, error) {
 	if !u.hasRegion() {
 		return true, nil
 	}
-	note(u.cmd, "The first entry of a ledger says who may approve calls, and yours names nobody. So a new ledger begins. The old one is kept beside it, and `bizra log` shows its calls as before.")
+	note(u.cmd, "The first entry of a ledger says who may approve calls, and yours names nobody. So a new ledger begins.\nThe old one is kept beside it, and `bizra log` shows its calls as before.")
 	return confirm(u.cmd, "Go on?", true)
 }
 
@@ -170,7 +170,7 @@ const passphraseTries = 3
 
 // makeApprover asks for a passphrase and creates the key that signs approvals. If the answer is empty, it creates none.
 func (u *upRun) makeApprover(path string) error {
-	note(u.cmd, "Choose a passphrase for approving calls. Your agents run as your user, so without one they could approve their own calls.")
+	note(u.cmd, "Choose a passphrase for approving calls.\nYour agents run as your user, so without one they could approve their own calls.")
 	for range passphraseTries {
 		first, err := askPassphrase("passphrase (empty: decide later): ")
 		if err != nil || len(first) == 0 {
@@ -315,8 +315,17 @@ func (u *upRun) report() error {
 			note(u.cmd, "To do: %s", a) // without a full stop, so that a command at the end can be copied
 		}
 	}
+	if !asJSON(u.cmd) {
+		note(u.cmd, "%s", upNext)
+	}
 	return err
 }
+
+const upNext = `
+Use your agents as before. Next:
+  bizra check 'git push --force'    # what bizra would answer
+  bizra log                         # what your agents did
+  bizra open                        # the same in a browser`
 
 // start starts the service, or restarts it, and waits until it is ready.
 func (h *installation) start(cmd *cobra.Command, restart bool) error {

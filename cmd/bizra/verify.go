@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,6 +16,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/node/home"
 )
 
 func newVerifyCommand() *cobra.Command {
@@ -51,9 +56,48 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 			}
 			return err
 		}}
-	neededFlag(c, "federation", "federation document (file)", "the federation document that you trust")
+	neededFlag(c, "federation", "federation document (file)", "the federation document that you trust; if you have none, `bizra federation show --json` prints that of a node")
 	c.Flags().String("digest", "", "digest that the document must have, 64 hexadecimal digits")
 	return c
+}
+
+// verifyCommands returns the commands that check a bundle against a federation document. If no file nearby has the document, the first
+// one saves it. doc is nil if it is not known. node is the option --node, or "".
+func verifyCommands(bundle string, doc *federation.Document, node string) []string {
+	verify := "bizra verify " + words.Shell(bundle) + " --federation "
+	file := "federation-of-node.json"
+	if doc != nil {
+		if found := findDocument(doc); found != "" {
+			return []string{verify + pathWord(found)}
+		}
+		file = fmt.Sprintf("federation-%.4x.json", doc.Digest()) // so that it replaces no other document
+	}
+	return []string{"bizra federation show --json" + node + " > " + file, verify + file}
+}
+
+// findDocument returns a file with a document in the current folder, in the user's home or one level below them, or "".
+func findDocument(doc *federation.Document) string {
+	dirs := []string{"."}
+	if h, err := openUserHome(); err == nil {
+		dirs = append(dirs, string(h))
+	}
+	for _, dir := range dirs {
+		below, _ := fs.Glob(os.DirFS(dir), "*/"+home.FileDocument) // the pattern is valid
+		for _, name := range append([]string{home.FileDocument}, below...) {
+			if d, err := readDocument(filepath.Join(dir, name)); err == nil && d.Digest() == doc.Digest() {
+				return filepath.Join(dir, name)
+			}
+		}
+	}
+	return ""
+}
+
+// pathWord returns a path as one word of a command that users copy.
+func pathWord(path string) string {
+	if rest, inHome := strings.CutPrefix(tilde(path), "~/"); inHome && filepath.IsAbs(path) {
+		return "~/" + words.Shell(rest)
+	}
+	return words.Shell(path)
 }
 
 // earlierDocument returns the version of the federation document that a bundle names, if doc is newer. It looks for federation-1.json and

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
 )
 
 const (
@@ -39,12 +41,12 @@ func voterFlags(c *cobra.Command) *cobra.Command {
 
 func newVoterFlags(c *cobra.Command) *cobra.Command {
 	neededFlag(c, "node-key", "the new voter's peer ID or public key; its own \"bizra status\" shows it", "give the new voter's peer ID, which its own `bizra status` shows")
-	c.Flags().StringArray("address", nil, "multiaddr without /p2p where the new voter can be reached; may be repeated")
+	c.Flags().StringArray("address", nil, "multiaddr where the new voter can be reached; may be repeated")
 	checkFirst(c, func() error {
-		if err := federation.CheckAddresses(listFlag(c, "address")); err != nil {
-			return usagef("--address: %w", err)
+		key, err := nodeKeyFlag(c)
+		if err == nil {
+			_, err = addressFlag(c, key)
 		}
-		_, err := nodeKeyFlag(c)
 		return err
 	})
 	return voterFlags(c)
@@ -107,12 +109,33 @@ func (v *voterChange) data(cmd *cobra.Command, s *client.Status) (_ map[string]a
 		return map[string]any{"op": v.op, "node": cmp.Or(v.leadsKey, v.leavesKey)}, err
 	}
 	key, err := nodeKeyFlag(cmd)
+	if err != nil {
+		return nil, err
+	}
+	addresses, err := addressFlag(cmd, key)
 	v.joinsKey = key.String()
-	data := map[string]any{"op": v.op, "node": v.joinsKey, "name": v.joins, "addresses": append([]string{}, listFlag(cmd, "address")...)}
+	data := map[string]any{"op": v.op, "node": v.joinsKey, "name": v.joins, "addresses": addresses}
 	if v.op == "replace" {
 		data["replaces"] = v.leavesKey
 	}
 	return data, err
+}
+
+// addressFlag returns the addresses in --address as a document has them, without /p2p. They may end with the node's peer ID, as bizra
+// prints them.
+func addressFlag(cmd *cobra.Command, node federation.Key) ([]string, error) {
+	addresses := []string{}
+	for _, text := range listFlag(cmd, "address") {
+		address, id, whole := strings.Cut(text, "/p2p/")
+		if whole && id != p2p.PeerID(node).String() {
+			return nil, usagef("--address %s is the address of another node: this one has the peer ID %v", text, p2p.PeerID(node))
+		}
+		addresses = append(addresses, address)
+	}
+	if err := federation.CheckAddresses(addresses); err != nil {
+		return nil, usagef("--address: %w", err)
+	}
+	return addresses, nil
 }
 
 // complete reports whether a status shows the change. A new voter that Raft lists as a non-voter is still catching up.

@@ -28,6 +28,11 @@ func story(c *client.Call) []string {
 		return []string{who + " wanted to " + wanted + ". The call was stopped before it ran, so nothing was changed." + result(c), c.Message}
 	case client.CallWaiting:
 		return []string{who + " wants to " + wanted + ". The call has not run: it waits for a person.", c.Message}
+	case client.CallAsked:
+		if c.Approver == "" {
+			return []string{who + " asked again to " + wanted + ". This attempt did not run. The first attempt shows the answer.", c.Message}
+		}
+		return []string{who + " asked to " + wanted + ", and " + cmp.Or(c.ApprovedBy, approvedBy(c.Approver)) + " approved it. This attempt did not run: an approval is for the next one.", c.Message}
 	case client.CallApproved:
 		return []string{who + " wanted to " + wanted + ", and " + cmp.Or(c.ApprovedBy, approvedBy(c.Approver)) + " approved it." + result(c), c.Message}
 	case client.CallObserved:

@@ -20,6 +20,14 @@ func Decision(d string) string {
 	return d
 }
 
+// DecisionOf returns the words for the decision about a call.
+func DecisionOf(c *client.Call) string {
+	if c.Decision == client.CallAsked && c.Approver != "" {
+		return "asked, approved"
+	}
+	return Decision(c.Decision)
+}
+
 // Effect describes an effect without its label: "deletes all data".
 func Effect(e effect.Effect) string {
 	e.Label = ""

@@ -201,7 +201,9 @@ func (rp *Reporter) Peers() *client.Peers {
 	for _, p := range rp.PeerManager.Peers() {
 		one := of(p.ID)
 		one.Region, one.Role, one.Connected, one.RTTMillis = p.Region, p.Role, p.Connected, p.LatencyMillis
-		one.Addresses = append(one.Addresses, p.Addresses...)
+		for _, a := range p.Addresses {
+			one.Addresses = append(one.Addresses, a+"/p2p/"+p.ID)
+		}
 	}
 	for _, p := range rp.Liveness.Peers() {
 		one := of(p.ID)
