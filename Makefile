@@ -13,21 +13,21 @@ LDFLAGS := -s -w -X main.version=$(VERSION)
 
 # A package whose tests take longer is assumed to hang.
 TEST_TIMEOUT ?= 15m
-# How many packages `make test` tests at once: more than there are processors, since tests with real processes mostly wait.
-TEST_PARALLEL ?= $(shell echo $$((2 * $$(nproc 2>/dev/null || echo 2))))
+# More flags for `go test`, such as -count=1 or -v.
+TEST_FLAGS ?=
+# What `make test-all` runs, one after the other.
+TEST_ALL ?= test-timed test-modules lint race fuzz cover gates chart browser monitoring model processors faults upgrade
+# The other modules that `make lint` checks. The linter compiles their dependencies.
+LINT_MODULES ?= bench deploy/monitoring e2e/services
 # The packages with concurrent code.
 RACE_PACKAGES ?= ./p2p/... ./consensus/region ./consensus/link ./consensus/submit ./consensus/follow ./consensus/member ./consensus/read ./consensus/attest/drive \
 	./gossip/... ./node ./api ./client ./hook/relay ./fsm/store/... ./internal/faults
-# '1 3' selects the first third of them. Empty selects all.
-RACEPART ?=
 # How many packages `make race` tests at once, each on one processor.
 RACE_PARALLEL ?= $(shell nproc 2>/dev/null || echo 2)
 # How many file system calls `make faults` tries. Each run of the node fails at one of them.
 FAULTS ?= 150
 # How long each fuzz target runs.
 FUZZTIME ?= 20s
-# '1 4' selects the first quarter of the fuzzed packages. Empty selects all.
-FUZZPART ?=
 # The names, packages and repetitions of benchmarks. benchstat needs at least 6 repetitions.
 BENCH ?= .
 BENCH_PACKAGES ?= ./...
@@ -50,9 +50,9 @@ TOOL := $(GO) tool -modfile=tools/go.mod
 
 .PHONY: help
 help: ## List the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  %-11s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  %-13s %s\n", $$1, $$2}'
 	@echo
-	@echo "  Set on the command line: TEST_TIMEOUT TEST_PARALLEL FUZZTIME FUZZPART BENCH BENCH_PACKAGES BENCH_COUNT BENCH_BASE RACE_PACKAGES RACEPART COVER_MIN MODEL_CASES FAULTS GROWTH BENCH_ETCD_FLAGS SIM_FLAGS UP_FLAGS OPENAPI_FLAGS"
+	@echo "  Set on the command line: TEST_FLAGS TEST_TIMEOUT TEST_ALL FUZZTIME BENCH BENCH_PACKAGES BENCH_COUNT BENCH_BASE RACE_PACKAGES COVER_MIN MODEL_CASES FAULTS GROWTH BENCH_ETCD_FLAGS SIM_FLAGS UP_FLAGS OPENAPI_FLAGS"
 
 .PHONY: build
 build: ## Build the programs into bin/
@@ -65,19 +65,30 @@ up: ## Put the agent CLIs of this user under governance: build bizra, then run `
 	$(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra ./cmd/bizra-hook ./cmd/bizra-judge
 	@bin/bizra up $(UP_FLAGS)
 
-.PHONY: test test-main test-modules
-test: ## Run every test
-	@$(MAKE) --no-print-directory -j 2 test-main test-modules
+.PHONY: test
+test: ## Run the tests that need no processes and no real time (TEST_FLAGS=-count=1 runs unchanged ones again)
+	@echo "Compiling and testing. The first run downloads and compiles all dependencies, which takes some minutes."
+	@GO='$(GO)' tools/test.sh unit -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
-# The two slowest packages start first, so that no processor is idle at the end.
-# `make lint` runs vet. Here, it would analyse all dependencies, once for each way in which they are compiled.
-test-main:
-	$(GO) test -vet off -p $(TEST_PARALLEL) -timeout $(TEST_TIMEOUT) ./e2e ./sim ./...
+.PHONY: test-e2e
+test-e2e: build ## Run the tests with real processes, sockets and Raft timers
+	@GO='$(GO)' tools/test.sh e2e -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
-test-modules:
-	$(GO) test -C bench -vet off -timeout $(TEST_TIMEOUT) ./...
-	$(GO) test -C deploy/monitoring -vet off ./...
-	$(GO) test -C e2e/services -vet off ./...
+.PHONY: test-all
+test-all: ## Run every test: limits on real time, other modules, outside programs (hours, on a quiet machine; `.ci/run test-all` installs what it needs)
+	@failed=; for target in $(TEST_ALL); do echo "== $$target"; $(MAKE) --no-print-directory $$target || failed="$$failed $$target"; done; \
+	if [ -n "$$failed" ]; then echo "failed:$$failed" >&2; exit 1; fi
+
+.PHONY: test-timed
+test-timed: build ## Run the tests of all tiers one package at a time, and enforce their limits on real time (needs a quiet machine)
+	@status=0; for tier in unit e2e all; do \
+		BIZRA_TIME_LIMITS=1 GO='$(GO)' tools/test.sh $$tier -p 1 -timeout $(TEST_TIMEOUT) $(TEST_FLAGS) || status=$$?; done; exit $$status
+
+.PHONY: test-modules
+test-modules: ## Test the other modules, which compile etcd, CometBFT, Prometheus and more
+	$(GO) test -C bench -vet off -timeout $(TEST_TIMEOUT) $(TEST_FLAGS) ./...
+	$(GO) test -C deploy/monitoring -vet off $(TEST_FLAGS) ./...
+	$(GO) test -C e2e/services -vet off $(TEST_FLAGS) ./...
 
 .PHONY: soak
 soak: ## Run the long tests of linearizability and disk faults: about 25 minutes (needs strace)
@@ -137,16 +148,13 @@ screenshots: ## Take the pictures of the pages for the documentation (needs chro
 .PHONY: race
 # GOMAXPROCS=1 avoids a crash of the detector when two goroutines read an expired timer in a synctest bubble (golang/go#78156).
 # The detector still finds races, because it checks the happens-before order.
-race: ## Test the concurrent packages with the race detector (needs a C compiler); RACEPART='1 3' takes a third of the packages
-	CGO_ENABLED=1 GOMAXPROCS=1 $(GO) test -vet off -p $(RACE_PARALLEL) -race -timeout $(TEST_TIMEOUT) \
-		$$($(GO) list $(RACE_PACKAGES) | awk -v part='$(RACEPART)' 'split(part, p, " ") < 2 || NR % p[2] == p[1] % p[2]')
+race: ## Test the concurrent packages with the race detector (needs a C compiler)
+	CGO_ENABLED=1 GOMAXPROCS=1 $(GO) test -vet off -p $(RACE_PARALLEL) -race -timeout $(TEST_TIMEOUT) $(RACE_PACKAGES)
 
 .PHONY: lint
 lint: ## Run golangci-lint and the determinism analyzer
 	$(TOOL) golangci-lint run ./...
-	cd bench && $(GO) tool -modfile=../tools/go.mod golangci-lint run ./...
-	cd deploy/monitoring && $(GO) tool -modfile=../../tools/go.mod golangci-lint run ./...
-	cd e2e/services && $(GO) tool -modfile=../../tools/go.mod golangci-lint run ./...
+	for module in $(LINT_MODULES); do $(GO) -C $$module tool -modfile='$(CURDIR)/tools/go.mod' golangci-lint run ./...; done
 	$(GO) run ./internal/detlint ./fsm/... ./pci/...
 
 .PHONY: fmt
@@ -154,8 +162,8 @@ fmt: ## Format the Go files
 	$(TOOL) golangci-lint fmt ./...
 
 .PHONY: fuzz
-fuzz: ## Run each fuzz target for FUZZTIME (20s); FUZZPART='1 4' takes a quarter of the packages
-	@GO='$(GO)' tools/fuzz.sh $(FUZZTIME) $(FUZZPART)
+fuzz: ## Run each fuzz target for FUZZTIME (20s)
+	@GO='$(GO)' tools/fuzz.sh $(FUZZTIME)
 
 .PHONY: model
 model: ## Check the model of attestation (needs spin and a C compiler)
@@ -209,7 +217,7 @@ growth: ## Fill a region with a million proofs: memory, snapshots, disk and rest
 
 .PHONY: cover
 cover: ## Run every test and print which part of each package they cover; fails below COVER_MIN percent in total
-	@GO='$(GO)' tools/cover.sh $(COVER_MIN) $(TEST_TIMEOUT) $(TEST_PARALLEL)
+	@GO='$(GO)' tools/cover.sh $(COVER_MIN) $(TEST_TIMEOUT)
 
 .PHONY: gates
 gates: build ## Let a real node decide: 99 % of ordinary calls pass FATE, and no owner raises the Gini coefficient above 0.35 (needs jq and curl)

@@ -19,6 +19,8 @@ import (
 )
 
 // TestCallsOfALedger records calls at a real node and finds them in its index.
+//
+//test:e2e
 func TestCallsOfALedger(t *testing.T) {
 	n, c := startNode(t)
 	key, err := pci.GenerateKey()
@@ -100,6 +102,8 @@ func TestCallsOfALedger(t *testing.T) {
 }
 
 // TestNobodyPassesForAnother: an agent claims in its proof that another person is responsible for it.
+//
+//test:e2e
 func TestNobodyPassesForAnother(t *testing.T) {
 	n, c := startNode(t)
 	key, err := pci.GenerateKey()
@@ -136,6 +140,8 @@ func TestNobodyPassesForAnother(t *testing.T) {
 }
 
 // TestLineAndProofAreOneCall: the index gets a call from the machine's log and from the ledger, and the log does not name the entry yet.
+//
+//test:e2e
 func TestLineAndProofAreOneCall(t *testing.T) {
 	n, c := startNode(t)
 	key, err := pci.GenerateKey()

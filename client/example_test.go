@@ -1,3 +1,5 @@
+//test:e2e
+
 package client_test
 
 import (
@@ -32,7 +34,7 @@ const step = `{"action": "session.transition", "data": {"session": "build-17", "
 	"input": {"command": %q}, "effects": [{"does": %q, "what": "files", "where": %q, "whole": true}], "meta": {"description": "builds the release"}}}`
 
 // A Recorder asks the region before each action of an agent, and records the result.
-func Example() {
+func Example_recorder() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	node := must(testnode.Start(ctx)) // in your program: a node of your region

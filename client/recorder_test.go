@@ -1,3 +1,5 @@
+//test:e2e
+
 package client_test
 
 import (
@@ -10,7 +12,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/client/testnode"
@@ -22,7 +23,7 @@ type recording struct {
 	t      *testing.T
 	client *client.Client
 	signer client.Sender
-	silent atomic.Bool // the node gets requests, and the client gets no answers
+	silent atomic.Pointer[context.CancelFunc] // if set, it is called in place of passing on the answer to a proof
 }
 
 func newRecording(t *testing.T) *recording {
@@ -42,11 +43,13 @@ func newRecording(t *testing.T) *recording {
 	}
 	proxy := httputil.NewSingleHostReverseProxy(address)
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
-		if !r.silent.Load() || q.Method != http.MethodPost {
+		giveUp := r.silent.Load()
+		if giveUp == nil || q.Method != http.MethodPost {
 			proxy.ServeHTTP(w, q)
 			return
 		}
 		proxy.ServeHTTP(httptest.NewRecorder(), q)
+		(*giveUp)()
 		w.WriteHeader(http.StatusBadGateway)
 	}))
 	if r.client, err = client.New(client.Config{URLs: []string{front.URL}}); err != nil {
@@ -146,16 +149,16 @@ func TestRecorderGoesOnAfterALostAnswer(t *testing.T) {
 	if _, err := s.Do(t.Context(), command("make"), succeeds); err != nil {
 		t.Fatal(err)
 	}
-	r.silent.Store(true)
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	r.silent.Store(&cancel)
 	if _, err := s.Do(ctx, command("make install"), func(context.Context) error {
 		t.Error("it ran without a decision")
 		return nil
 	}); err == nil {
 		t.Error("no answer, and no error")
 	}
-	r.silent.Store(false)
+	r.silent.Store(nil)
 	if _, err := s.Do(t.Context(), command("make install"), succeeds); err != nil {
 		t.Error(err)
 	}

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/client/testnode"
@@ -14,6 +13,8 @@ import (
 )
 
 // TestTextsAreBesideTheLedger: an entry does not contain an agent's texts. They can be read until an operator erases them.
+//
+//test:e2e
 func TestTextsAreBesideTheLedger(t *testing.T) {
 	node, err := testnode.Start(t.Context())
 	if err != nil {
@@ -65,7 +66,7 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 	if r, err := c.Submit(t.Context(), proof.Submission()); err != nil || !r.Accepted() {
 		t.Fatalf("%+v, %v", r, err)
 	}
-	check.Eventually(t, 20*time.Second, "the region has erased the texts", func() bool { return len(texts()) == 0 })
+	check.Eventually(t, check.Patience, "the region has erased the texts", func() bool { return len(texts()) == 0 })
 }
 
 func TestSigningTexts(t *testing.T) {

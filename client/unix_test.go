@@ -7,12 +7,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/check"
 )
 
 // TestUnixSocket reads from a node on a Unix socket while an HTTP proxy is set.
+//
+//test:e2e
 func TestUnixSocket(t *testing.T) {
 	t.Setenv("HTTP_PROXY", "http://127.0.0.1:1") // nobody listens there
 	dir, err := os.MkdirTemp("", "bizra")        //nolint:usetesting // t.TempDir is too long for a socket on some systems
@@ -25,7 +27,7 @@ func TestUnixSocket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := &http.Server{ReadHeaderTimeout: time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := &http.Server{ReadHeaderTimeout: check.Patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", client.MediaJSON)
 		_, _ = w.Write([]byte(`{"region":"` + strings.TrimPrefix(r.URL.Path, "/v1/") + `"}`))
 	})}

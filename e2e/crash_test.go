@@ -43,14 +43,13 @@ func TestLeaderIsKilledUnderLoad(t *testing.T) {
 		return nil
 	})
 	underWay, before := record.Pending(), record.Len()
-	killed, watch := time.Now(), check.StartStopwatch(t)
+	killed := time.Now()
 	leader.Kill()
 
 	// Use a separate submitter, because the others may still wait for earlier proofs.
 	probe := *agents[0]
 	probe.Client = clientOf(t, r.Others(leader))
 	mustAck(t, &probe, workload.OpenStep(r.Name, "probe"))
-	stalled := time.Since(killed) - watch.Elapsed()
 	first, ok := record.FirstSentAfter(killed)
 	if !ok {
 		t.Fatal("no acknowledgement of what was sent after the kill")
@@ -58,8 +57,8 @@ func TestLeaderIsKilledUnderLoad(t *testing.T) {
 	back := first.At.Sub(killed)
 	recovered(t, "A region whose leader is killed takes proofs again", back)
 	t.Logf("%s was killed after %d acknowledgements with %d under way; the next one came after %v", leader.Name, before, underWay, back)
-	if back-stalled > serviceBackMax {
-		t.Errorf("service was back after %v, of which the machine stalled %v; at most %v is promised", back, stalled, serviceBackMax)
+	if check.TooSlow(back, serviceBackMax) {
+		t.Errorf("service was back after %v, at most %v is promised", back, serviceBackMax)
 	}
 	if now := r.Leader(); now == leader {
 		t.Errorf("%s leads, which was killed", now.Name)
@@ -161,13 +160,13 @@ func TestLeaderThatHangs(t *testing.T) {
 		t.Fatal(err)
 	}
 	agent.Client = clientOf(t, r.Others(old))
-	watch := check.StartStopwatch(t)
+	began := time.Now()
 	if _, err := w.Step(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	back := watch.Elapsed()
+	back := time.Since(began)
 	t.Logf("%s hung; the next acknowledgement came after %v", old.Name, back)
-	if back > serviceBackMax {
+	if check.TooSlow(back, serviceBackMax) {
 		t.Errorf("service was back after %v, at most %v is promised", back, serviceBackMax)
 	}
 	for range 20 {

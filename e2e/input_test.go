@@ -378,7 +378,7 @@ func bytesAreRefused(t *testing.T, b *bench) {
 			if err != nil {
 				t.Fatalf("%s at %s: %v", name, address, err)
 			}
-			_ = c.SetDeadline(time.Now().Add(10 * time.Second))
+			_ = c.SetDeadline(time.Now().Add(Patience))
 			_, _ = io.WriteString(c, sent) // the node may close the connection before everything is sent
 			if tcp, ok := c.(*net.TCPConn); ok {
 				_ = tcp.CloseWrite()

@@ -161,6 +161,9 @@ func move(t *testing.T, from, to string) {
 }
 
 // TestOlderCopyOfADiskIsFound starts a voter with an older copy of its disk. It must stop and say why. The others continue.
+// A voter waits only two seconds for the answers that show this, so the test needs a quiet machine.
+//
+//test:all
 func TestOlderCopyOfADiskIsFound(t *testing.T) {
 	t.Parallel()
 	r := found(t)

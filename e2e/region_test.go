@@ -14,13 +14,14 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/internal/workload"
 	"github.com/bizra/bizra/pci"
 )
 
 // Patience limits every wait without a limit of its own. It is much longer than a busy machine needs.
-const Patience = 60 * time.Second
+const Patience = check.Patience
 
 // build compiles commands of this module into a directory. If the test itself measures coverage, so do the commands.
 func build(dir string, packages ...string) error {

@@ -133,14 +133,14 @@ func refusesAllButJoin(t *testing.T, h host.Host, n *Node) {
 // useStream opens a stream, sends a message and waits for the answer.
 func useStream(t *testing.T, h host.Host, n *Node, id protocol.ID) error {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
 	s, err := h.NewStream(ctx, peerOf(t, n), id)
 	if err != nil {
 		return err
 	}
 	defer s.Reset()
-	_ = s.SetDeadline(time.Now().Add(10 * time.Second))
+	_ = s.SetDeadline(time.Now().Add(Patience))
 	if _, err := s.Write([]byte{0, 0, 0, 2, 1, 0xa0}); err != nil { // a frame with an empty map
 		return err
 	}
@@ -164,7 +164,7 @@ func wrongFederation(t *testing.T, r *Region, target *Node) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), Patience)
 	defer cancel()
 	_, err = p2p.Join(ctx, h, p2p.JoinConfig{Addresses: []string{target.Ready.Address}, Region: r.Name, Invitation: invitation(t, r.Name, h, operator)})
 	var fault *p2p.Fault

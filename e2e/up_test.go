@@ -51,7 +51,7 @@ func TestUp(t *testing.T) {
 	if err := os.Rename(judge, judge+".away"); err != nil {
 		t.Fatal(err)
 	}
-	if answer := u.event("PreToolUse", "c2b", "rm -rf /usr/lib"); !strings.Contains(answer, `"deny"`) {
+	if answer := u.awaitService("c2b", "rm -rf /usr/lib"); !strings.Contains(answer, `"deny"`) {
 		t.Errorf("the service answers %s, want a denial", answer)
 	}
 	if err := os.Rename(judge+".away", judge); err != nil {

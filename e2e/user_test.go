@@ -175,6 +175,23 @@ func (u *user) event(name, call, command string) string {
 	return string(out)
 }
 
+// awaitService returns the service's answer to a call, while bizra-judge is away. A hook gives the service only a second to take a call,
+// which a busy machine may miss.
+func (u *user) awaitService(call, command string) (answer string) {
+	u.t.Helper()
+	hook, event := u.hookOf("PreToolUse", call, command)
+	Await(u.t, "wait for the service to take a call", func(ctx context.Context) error {
+		c := u.command(ctx, "/bin/sh", "-c", hook)
+		c.Stdin = bytes.NewReader(event)
+		out, err := c.CombinedOutput()
+		if answer = string(out); err != nil && !strings.Contains(answer, "bizra-judge") {
+			u.t.Fatalf("the hook for %q: %v\n%s", command, err, out)
+		}
+		return err
+	})
+	return answer
+}
+
 // call runs the hooks of a complete tool call that is allowed.
 func (u *user) call(id, command string) {
 	u.t.Helper()

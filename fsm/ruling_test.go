@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/pci"
 )
@@ -160,10 +161,10 @@ func TestJudgingIsCheap(t *testing.T) {
 		r.want(pci.Success, env)
 		each = min(each, time.Since(began))
 	}
-	if perSecond := time.Second / max(each, 1); perSecond < 100 {
+	if perSecond := time.Second / max(each, 1); check.TooSlow(each, time.Second/100) {
 		t.Errorf("a proof of %d KiB with %d effects takes %v: %d a second, want at least 100", len(envs[0].Canonical())>>10, len(effects), each, perSecond)
 	}
-	if call := time.Duration(8*(512<<10)/len(envs[0].Canonical())) * each; call > 10*time.Second {
+	if call := time.Duration(8*(512<<10)/len(envs[0].Canonical())) * each; check.TooSlow(call, 10*time.Second) {
 		t.Errorf("one call of Apply may take %v, want at most 10 s", call)
 	}
 }

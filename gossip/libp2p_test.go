@@ -11,12 +11,15 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 
+	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/internal/testnet"
 	"github.com/bizra/bizra/p2p"
 )
 
 // The other tests use a network in memory. This one uses TCP and QUIC.
+//
+//test:e2e
 func TestOverRealHosts(t *testing.T) {
 	for _, listen := range []string{"/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/udp/0/quic-v1"} {
 		t.Run(strings.Split(listen, "/")[3], func(t *testing.T) {
@@ -56,7 +59,7 @@ func TestOverRealHosts(t *testing.T) {
 				}
 			}
 			// Until the meshes are complete, distant nodes may miss a message, so publish until every node has one.
-			deadline := time.NewTimer(30 * time.Second)
+			deadline := time.NewTimer(check.Patience)
 			defer deadline.Stop()
 			tick := time.NewTicker(200 * time.Millisecond)
 			defer tick.Stop()

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
@@ -33,8 +34,11 @@ func TestDamagedIndex(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := repository(t, map[string]string{"a.go": "package a\n"})
 			call := guard.Call{Tool: "Bash", Input: map[string]any{"command": "rm -rf ~; git reset --hard"}, Dir: dir, Home: "/home/ada"}
-			examine := func() []effect.Effect {
-				return guard.Effects(guard.New(guard.Config{Look: true}).Examine(call))
+			examine := func() (found []effect.Effect) {
+				synctest.Test(t, func(*testing.T) { // in real time, a stall would use up the time for looking
+					found = guard.Effects(guard.New(guard.Config{Look: true}).Examine(call))
+				})
+				return found
 			}
 			if found := examine(); slices.Contains(found, edits) {
 				t.Fatalf("before the damage: %v", found)

@@ -36,7 +36,7 @@ func TestCutAndJoined(t *testing.T) {
 	all := commands(t)
 	g := guard.New(guard.Config{})
 	joints := []string{"", " ", "\n", ";", "|", "&&", "$(", ")", "`", "\"", "'", "{", "}", "<<E\n", "<(", "${", "[[", "((", " while ", " do ", " case "}
-	slowest, which, watch := time.Duration(0), "", check.StartStopwatch(t)
+	slowest, which := time.Duration(0), ""
 	for range 2_000 {
 		var b strings.Builder
 		for range 1 + random.IntN(6) {
@@ -45,16 +45,16 @@ func TestCutAndJoined(t *testing.T) {
 			b.WriteString(c[from : from+random.IntN(len(c)-from+1)])
 			b.WriteString(joints[random.IntN(len(joints))])
 		}
-		begin := watch.Elapsed()
+		begin := time.Now()
 		if call := bash(b.String()); panicked(call, g.Examine(call)) {
 			t.Errorf("panicked for %q", b.String())
 		}
-		if d := watch.Elapsed() - begin; d > slowest {
+		if d := time.Since(begin); d > slowest {
 			slowest, which = d, b.String()
 		}
 	}
 	t.Logf("slowest: %v for %q", slowest, which)
-	if slowest > 5*time.Second {
+	if check.TooSlow(slowest, 5*time.Second) {
 		t.Errorf("%v for %q", slowest, which)
 	}
 }

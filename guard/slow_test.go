@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/internal/check"
 )
 
 // TestSlowInputs limits the time for calls that try to keep the guard busy. Agent CLIs ignore a hook that takes too long, so a
@@ -35,13 +36,13 @@ func TestSlowInputs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			best := time.Hour // other programs run too
-			for i := 0; i < 20 && best > most; i++ {
+			for i := 0; i == 0 || i < 20 && check.TooSlow(best, most); i++ {
 				begin := time.Now()
 				g.Examine(c)
 				best = min(best, time.Since(begin))
 			}
 			t.Logf("%v", best)
-			if best > most {
+			if check.TooSlow(best, most) {
 				t.Errorf("took %v, want at most %v", best, most)
 			}
 		})
@@ -85,7 +86,7 @@ func TestCostly(t *testing.T) {
 			g.Examine(bash(command))
 			d := time.Since(begin)
 			t.Logf("%v", d)
-			if d > 2*time.Second {
+			if check.TooSlow(d, 2*time.Second) {
 				t.Errorf("took %v", d)
 			}
 		})

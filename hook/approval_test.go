@@ -56,6 +56,8 @@ func waits(t *testing.T, h *Home, event string) *Waiting {
 }
 
 // TestApproval denies a call until a person has signed an approval, which is valid for one call.
+//
+//test:e2e
 func TestApproval(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -108,6 +110,8 @@ func TestOneIDForACall(t *testing.T) {
 }
 
 // TestApprovalForAWhile checks that an approval with a time limit is valid for repeated calls.
+//
+//test:e2e
 func TestApprovalForAWhile(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -123,6 +127,8 @@ func TestApprovalForAWhile(t *testing.T) {
 }
 
 // TestForgedApproval edits the home, as an agent might, but has no signed approval.
+//
+//test:e2e
 func TestForgedApproval(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -216,6 +222,8 @@ func TestForgedReceipt(t *testing.T) {
 }
 
 // TestOneApprovalForEqualCalls repeats an approved call many times at once, and again after the files of the approval were put back.
+//
+//test:e2e
 func TestOneApprovalForEqualCalls(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -273,6 +281,8 @@ func TestForgedRule(t *testing.T) {
 }
 
 // TestIntroduce approves a call of an agent that the region does not know, for example because it began a new ledger.
+//
+//test:e2e
 func TestIntroduce(t *testing.T) {
 	n := region(t)
 	h := newHome(t)
@@ -291,6 +301,8 @@ func TestIntroduce(t *testing.T) {
 }
 
 // TestResultOfAnApprovedCallIsProven changes the result of a call whose proof was made before it ran.
+//
+//test:e2e
 func TestResultOfAnApprovedCallIsProven(t *testing.T) {
 	for result, event := range map[string]string{ResultDone: bashAfter("s1", "t2", askedCommand, wentWell), ResultUnknown: stop("s1")} {
 		n := region(t)
@@ -317,6 +329,8 @@ func TestResultOfAnApprovedCallIsProven(t *testing.T) {
 }
 
 // TestCallsAcrossANewName renames the machine while one call waits and another runs.
+//
+//test:e2e
 func TestCallsAcrossANewName(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)

@@ -22,6 +22,8 @@ import (
 )
 
 // TestTornFiles damages files that are written without sync, as a crash of the machine may.
+//
+//test:e2e
 func TestTornFiles(t *testing.T) {
 	for name, torn := range map[string]string{"empty": "", "zeros": "\x00\x00\x00\x00", "half": `{"version"`} {
 		n := region(t)
@@ -65,6 +67,8 @@ func TestNumbersStartAboveWhatWasSetAside(t *testing.T) {
 }
 
 // TestAside submits an item that no region accepts. It must not block the next ones.
+//
+//test:e2e
 func TestAside(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -86,6 +90,8 @@ func TestAside(t *testing.T) {
 }
 
 // TestOldEnvelopes checks that an envelope is signed again if the constitution or the session's head has changed.
+//
+//test:e2e
 func TestOldEnvelopes(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -126,6 +132,8 @@ func TestOldEnvelopes(t *testing.T) {
 
 // TestAnswersWithoutAReceipt uses a node that refuses a record before the region decides about it. No record may be lost,
 // and the user must learn the reason. Afterwards, the region accepts the waiting records.
+//
+//test:e2e
 func TestAnswersWithoutAReceipt(t *testing.T) {
 	for code, c := range map[pci.Code]struct {
 		aside int // records that are set aside
@@ -247,6 +255,8 @@ func FuzzEvent(f *testing.F) {
 }
 
 // TestGarbageInTheOutbox puts other files into the outbox. They must not block the items behind them.
+//
+//test:e2e
 func TestGarbageInTheOutbox(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)

@@ -19,6 +19,8 @@ import (
 
 // TestTurn runs a turn with four calls: one denied, one successful, one failed, and one without a result.
 // Then it checks the ledger and the log.
+//
+//test:e2e
 func TestTurn(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -126,6 +128,7 @@ func checkDigest(t *testing.T, h *Home, p recordedProof, text string) {
 	}
 }
 
+//test:e2e
 func TestFullRecords(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -160,6 +163,8 @@ func TestFullRecords(t *testing.T) {
 }
 
 // TestAskInCLI answers "ask" if a user is there, and records a click only if the call ran.
+//
+//test:e2e
 func TestAskInCLI(t *testing.T) {
 	t.Setenv("CLAUDE_CODE_SESSION_ATTENDED", "1") // as Claude Code sets it for its hooks
 	n := region(t)
@@ -186,6 +191,7 @@ func TestAskInCLI(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestObserve(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -212,6 +218,8 @@ func TestObserve(t *testing.T) {
 }
 
 // TestChangedInput records the input that ran if another hook changed it after this one judged the call.
+//
+//test:e2e
 func TestChangedInput(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)

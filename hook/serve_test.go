@@ -14,6 +14,8 @@ import (
 )
 
 // TestService submits new records soon after a hook rings the bell, and continues after the region was down.
+//
+//test:e2e
 func TestService(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
@@ -27,12 +29,12 @@ func TestService(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	check.Eventually(t, time.Minute, "the region's constitution", func() bool { p, err := h.Policy(); return err == nil && p.Region == "a" })
+	check.Eventually(t, check.Patience, "the region's constitution", func() bool { p, err := h.Policy(); return err == nil && p.Region == "a" })
 
 	tell(t, h, bashBefore("s1", "t1", deniedCommand))
-	watch := check.StartStopwatch(t)
-	check.Eventually(t, time.Minute, "the first record to be submitted", func() bool { return waiting(t, h) == 0 })
-	if took := watch.Elapsed(); took > 5*time.Second {
+	began := time.Now()
+	check.Eventually(t, check.Patience, "the first record to be submitted", func() bool { return waiting(t, h) == 0 })
+	if took := time.Since(began); check.TooSlow(took, 5*time.Second) {
 		t.Errorf("the service took %v to notice a record", took)
 	}
 	if err := n.Down(); err != nil {
@@ -48,7 +50,7 @@ func TestService(t *testing.T) {
 	if err := n.Up(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	check.Eventually(t, time.Minute, "the second record to be submitted", func() bool { return waiting(t, h) == 0 })
+	check.Eventually(t, check.Patience, "the second record to be submitted", func() bool { return waiting(t, h) == 0 })
 	if got := story(ledger(t, n)); got != "open active computing!FATE_VIOLATION computing!FATE_VIOLATION" { //nolint:dupword // two refusals
 		t.Errorf("the ledger has %s", got)
 	}
@@ -70,6 +72,8 @@ func TestHooksDoNotWait(t *testing.T) {
 }
 
 // TestQuota checks what happens when an agent has used up its quota: its calls are still allowed, its records wait, and the next session says why.
+//
+//test:e2e
 func TestQuota(t *testing.T) {
 	n := region(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 3 })
 	h := newHome(t, n.URL)
@@ -108,6 +112,8 @@ func itemsOf(t testing.TB, h *Home) []listed {
 
 // TestAgentsDoNotWaitForEachOther checks that records are submitted if the region does not accept those of another agent, for example because
 // it is not registered.
+//
+//test:e2e
 func TestAgentsDoNotWaitForEachOther(t *testing.T) {
 	h := newHome(t) // no node answers yet, so the records wait
 	tell(t, h, bashBefore("s1", "t1", deniedCommand))

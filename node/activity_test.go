@@ -20,6 +20,8 @@ import (
 )
 
 // TestCallsGoToTheReceiverOfLogs records a call at a node and waits for it at a receiver of OpenTelemetry logs.
+//
+//test:e2e
 func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 	t.Parallel()
 	got := make(chan string, 10)

@@ -19,6 +19,8 @@ import (
 
 // TestRegionKeysInAnAgent: an SSH agent holds the region's keys. The region commits proofs even if the agent fails,
 // and certifies them as soon as the agent signs.
+//
+//test:e2e
 func TestRegionKeysInAnAgent(t *testing.T) {
 	fed := testfed.New(1, 1, testfed.DefaultRules, testfed.Open)
 	dir := fed.Home(t, "a", 0)
@@ -51,25 +53,25 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	var committed int64
 	commit := func(session string) {
 		t.Helper()
-		watch := check.StartStopwatch(t)
+		began := time.Now()
 		if _, err := c.OpenSession(t.Context(), session, client.Sender{Key: testfed.Key("builder")}); err != nil {
 			t.Fatal(err)
 		}
-		if took := watch.Elapsed(); took > 2*time.Second {
+		if took := time.Since(began); check.TooSlow(took, 2*time.Second) {
 			t.Errorf("the proof of session %s took %v", session, took)
 		}
 		committed = status().Ledger.Size
 	}
 	unsigned := func(why string) {
 		t.Helper()
-		check.Eventually(t, 30*time.Second, "the status says "+why, func() bool { return strings.Contains(status().Attestation.Unsigned, why) })
+		check.Eventually(t, check.Patience, "the status says "+why, func() bool { return strings.Contains(status().Attestation.Unsigned, why) })
 		if a := status().Attestation; a.Certified >= committed {
 			t.Errorf("%d entries are certified without a signature", a.Certified)
 		}
 	}
 	certified := func() {
 		t.Helper()
-		check.Eventually(t, 30*time.Second, "a certificate", func() bool { a := status().Attestation; return a.Certified >= committed && a.Unsigned == "" })
+		check.Eventually(t, check.Patience, "a certificate", func() bool { a := status().Attestation; return a.Certified >= committed && a.Unsigned == "" })
 	}
 
 	commit("no-agent")

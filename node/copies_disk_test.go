@@ -17,6 +17,8 @@ import (
 )
 
 // Two regions of one voter each copy each other. After a restart they continue, and they rebuild damaged copies.
+//
+//test:e2e
 func TestVotersCopyTheOtherRegions(t *testing.T) {
 	t.Parallel()
 	fed := testfed.New(2, 1, testfed.Open)

@@ -1,3 +1,5 @@
+//test:e2e
+
 package node
 
 import (
@@ -6,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm"
@@ -39,7 +40,7 @@ func awaitRegion(t *testing.T, n *Node, what string, is func(client.RegionStatus
 		last = n.status.Regions()
 		return len(last) == 1 && is(last[0])
 	}
-	if !check.Within(time.Minute, func() bool { return done() || n.Failure() != nil }) || n.Failure() != nil {
+	if !check.Within(check.Patience, func() bool { return done() || n.Failure() != nil }) || n.Failure() != nil {
 		t.Fatalf("waited in vain until %s: %+v, %v", what, last, n.Failure())
 	}
 	return last[0]
@@ -94,7 +95,7 @@ func TestACopyIsBuiltAnewFromFellows(t *testing.T) {
 		}
 		return size
 	}
-	if !check.Within(30*time.Second, func() bool { return has() > 0 }) {
+	if !check.Within(check.Patience, func() bool { return has() > 0 }) {
 		t.Errorf("the copy is not there again: %+v", last.status.Regions())
 	}
 	closeNode(t, last)

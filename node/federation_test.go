@@ -1,3 +1,5 @@
+//test:e2e
+
 package node
 
 import (
@@ -13,7 +15,7 @@ import (
 func TestStatusShowsAPendingRegion(t *testing.T) {
 	a := startNode(t, testfed.New(2, 1, testfed.Later(2)).Home(t, "a", 0))
 	defer closeNode(t, a)
-	check.Eventually(t, time.Minute, "the status says that region b is pending", func() bool {
+	check.Eventually(t, check.Patience, "the status says that region b is pending", func() bool {
 		s, err := a.Status()
 		return err == nil && len(s.Regions) == 1 && s.Regions[0].Pending
 	})
@@ -46,7 +48,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Helper()
 		var s *client.Status
 		var err error
-		if !check.Within(time.Minute, func() bool { s, err = n.Status(); return err == nil && is(s) }) {
+		if !check.Within(check.Patience, func() bool { s, err = n.Status(); return err == nil && is(s) }) {
 			t.Fatalf("waited in vain until %s: %+v, %v", what, s, err)
 		}
 		return s

@@ -1,3 +1,5 @@
+//test:e2e
+
 package node
 
 import (
@@ -10,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
@@ -84,7 +85,7 @@ func TestMetricsAreExported(t *testing.T) {
 		}
 		return list
 	}
-	if !check.Within(20*time.Second, func() bool { return len(missing()) == 0 }) { // copies are opened in the background
+	if !check.Within(check.Patience, func() bool { return len(missing()) == 0 }) { // copies are opened in the background
 		t.Fatalf("the node has no metrics %v", missing())
 	}
 }

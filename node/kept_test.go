@@ -54,6 +54,8 @@ const (
 
 // TestKeptHomes opens homes that earlier versions have left, checks them and continues with them. There must be one with the present state
 // version. After a change of the version, `go test ./node -run TestKeptHomes -keep-home` creates it.
+//
+//test:e2e
 func TestKeptHomes(t *testing.T) {
 	present := filepath.Join(keptDir, fmt.Sprintf("state-%d.tar.gz", fsm.StateVersion))
 	if *keepHome {

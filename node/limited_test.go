@@ -11,6 +11,8 @@ import (
 )
 
 // A node in whole: what a failing agent runs into is shown everywhere, and the flood stays out of the log.
+//
+//test:e2e
 func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 	dir, fed := newHome(t)
 	n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
@@ -109,5 +111,5 @@ func TestLimitedAgentIsShownAndHeldBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = again.Close() })
-	check.Eventually(t, time.Minute, "one agent is throttled after a restart", func() bool { return again.queue.Limited() == 1 })
+	check.Eventually(t, check.Patience, "one agent is throttled after a restart", func() bool { return again.queue.Limited() == 1 })
 }

@@ -20,13 +20,15 @@ func newHome(t *testing.T) (string, *testfed.Federation) {
 
 func awaitReady(t *testing.T, n *Node) {
 	t.Helper()
-	check.Within(time.Minute, func() bool { return n.NotReady() == "" || n.Failure() != nil })
+	check.Within(check.Patience, func() bool { return n.NotReady() == "" || n.Failure() != nil })
 	if reason := n.NotReady(); reason != "" {
 		t.Fatalf("not ready: %s", reason)
 	}
 }
 
 // A node that is stopped while it starts must leave nothing running and its home intact.
+//
+//test:e2e
 func TestCloseWhileStarting(t *testing.T) {
 	dir, _ := newHome(t)
 	for round := range 12 {

@@ -1,3 +1,5 @@
+//test:e2e
+
 package node
 
 import (
@@ -87,7 +89,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 		t.Fatal(err, out)
 	}
 	work(n, 1)
-	check.Eventually(t, 20*time.Second, "certified", func() bool { s, err := n.Status(); return err == nil && s.Attestation.Certified >= s.Ledger.Size })
+	check.Eventually(t, check.Patience, "certified", func() bool { s, err := n.Status(); return err == nil && s.Attestation.Certified >= s.Ledger.Size })
 	size := n.ledgerSize()
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
@@ -103,7 +105,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	}
 	for range 3 {
 		n = start()
-		check.Within(time.Minute, func() bool {
+		check.Within(check.Patience, func() bool {
 			s, err := n.Status()
 			return n.Failure() != nil || n.NotReady() == "" && err == nil && s.Ledger.Size >= size && s.Attestation.Certified >= size
 		})

@@ -1,3 +1,5 @@
+//test:e2e
+
 package node
 
 import (
@@ -48,7 +50,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	}
 	n := startNode(t, dir)
 	defer closeNode(t, n)
-	if !check.Within(10*time.Second, func() bool {
+	if !check.Within(check.Patience, func() bool {
 		err = n.access.Allow(leader, p2p.ProtocolRaft)
 		return err == nil || n.Failure() != nil
 	}) || n.Failure() != nil {
@@ -61,7 +63,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 	dir, _ := newHome(t)
 	told := func(n *Node) bool {
-		return check.Within(10*time.Second, func() bool { return n.certificates.Size(n.home.Identity.Region) > 0 })
+		return check.Within(check.Patience, func() bool { return n.certificates.Size(n.home.Identity.Region) > 0 })
 	}
 	n := startNode(t, dir)
 	awaitReady(t, n)
@@ -104,7 +106,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 			proofs = append(proofs, operator.Sign("agent.register", map[string]any{"region": "a", "agent_id": id, "agent_type": "PAT", "owner": "x",
 				"public_key": federation.Key(testfed.Key(id).Public()).String()}, "").Canonical())
 		}
-		if !check.Within(15*time.Second, func() bool { // an election may be under way
+		if !check.Within(check.Patience, func() bool { // an election may be under way
 			_, err := nodes[0].Submit(t.Context(), proofs)
 			return err == nil
 		}) {
@@ -121,7 +123,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 	var waits sync.WaitGroup
 	for _, n := range nodes[2:] {
 		waits.Go(func() {
-			if !check.Within(time.Minute, func() bool { return n.NotReady() == "" }) {
+			if !check.Within(check.Patience, func() bool { return n.NotReady() == "" }) {
 				t.Errorf("%s is not ready: %s", n.home.Identity.Name, n.NotReady())
 			} else if size := n.ledgerSize(); size <= batches*batch {
 				t.Errorf("%s is ready with %d entries, of more than %d", n.home.Identity.Name, size, batches*batch)
@@ -181,11 +183,11 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 		}
 	}
 	submit("region.voter", map[string]any{"region": "a", "op": "remove", "node": federation.Key(gone.home.NodeKey.Public()).String()})
-	if !check.Within(15*time.Second, func() bool { return len(nodes[0].region.Load().Configuration().Servers) == 2 }) {
+	if !check.Within(check.Patience, func() bool { return len(nodes[0].region.Load().Configuration().Servers) == 2 }) {
 		t.Fatal("it is still in Raft's configuration")
 	}
 	submit("agent.register", map[string]any{"region": "a", "agent_id": "x", "agent_type": "PAT", "public_key": federation.Key(testfed.Key("x").Public()).String(), "owner": "x"})
-	if !check.Within(15*time.Second, func() bool { return strings.Contains(gone.NotReady(), "removed") }) {
+	if !check.Within(check.Patience, func() bool { return strings.Contains(gone.NotReady(), "removed") }) {
 		t.Errorf("it does not say why it hears nothing: %q", gone.NotReady())
 	}
 	if _, err := gone.reads.CatchUp(t.Context()); !errors.Is(err, link.ErrRemoved) {
@@ -195,7 +197,7 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 	// A new voter that never joins must be visible, so that an operator can replace it.
 	never := federation.Key(testfed.Key("never").Public()).String()
 	submit("region.voter", map[string]any{"region": "a", "op": "add", "node": never, "name": "a-9"})
-	if !check.Within(15*time.Second, func() bool {
+	if !check.Within(check.Patience, func() bool {
 		s, err := nodes[1].Status()
 		return err == nil && slices.ContainsFunc(s.Voters, func(v client.VoterStatus) bool {
 			return v.NodeKey == never && v.Name == "a-9" && v.Suffrage == client.SuffrageAwaited

@@ -3,7 +3,6 @@ package node
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/check"
@@ -11,6 +10,8 @@ import (
 )
 
 // TestANodeSaysWhomItWaitsFor: the message has the address of a founding voter that is down, or says that there is none.
+//
+//test:e2e
 func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 	const nobody = "/ip4/127.0.0.1/tcp/1"
 	fed := testfed.New(1, 3, func(d *federation.Document) { d.Regions[0].Voters[1].Addresses = []string{nobody} })
@@ -27,7 +28,7 @@ func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 		reason := n.NotReady()
 		return strings.Contains(reason, "waiting for a-2 ("+nobody+": ") && strings.Contains(reason, "refused), a-3 (its address is not known here")
 	}
-	if !check.Within(20*time.Second, says) {
+	if !check.Within(check.Patience, says) {
 		t.Errorf("it says: %s", n.NotReady())
 	}
 }

@@ -7,10 +7,11 @@ import (
 	"net"
 	"net/http"
 	"testing"
-	"time"
 )
 
 // TestHTTPOverStreams runs an ordinary HTTP client and server over libp2p. It also tries a client that the node does not know.
+//
+//test:e2e
 func TestHTTPOverStreams(t *testing.T) {
 	for _, c := range []struct {
 		client  string
@@ -21,7 +22,7 @@ func TestHTTPOverStreams(t *testing.T) {
 			l := NewListener(p.server.ID())
 			streams := ServeStream(p.server, p.access, ProtocolHTTP, Limits{}, l.Handle)
 			closing(t, streams)
-			server := &http.Server{ReadHeaderTimeout: time.Second, Handler: http.HandlerFunc(answerBack)}
+			server := &http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(answerBack)}
 			served := make(chan error, 1)
 			go func() { served <- server.Serve(l) }()
 			dialled := 0

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/internal/testfed"
 )
 
+//test:e2e
 func TestIdentity(t *testing.T) {
 	key := testfed.Key("node")
 	h := newHost(t, key)
@@ -40,6 +41,7 @@ func TestIdentity(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestHostServesTCPAndQUICAndSaysWhatItIs(t *testing.T) {
 	noLeaks(t, "github.com/libp2p/go-libp2p")
 	server := newHostWith(t, Config{Key: testfed.Key("server"), Version: "1.2.3", Listen: []string{onTCP, onQUIC}})
@@ -67,6 +69,7 @@ func TestHostServesTCPAndQUICAndSaysWhatItIs(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestHostAnnounces(t *testing.T) {
 	const public = "/ip4/203.0.113.7/tcp/4420"
 	h := newHostWith(t, Config{Key: testfed.Key("natted"), Listen: []string{onTCP}, Announce: []string{public}})
@@ -83,6 +86,7 @@ func TestHostAnnounces(t *testing.T) {
 	})
 }
 
+//test:e2e
 func TestHostConfigRefused(t *testing.T) {
 	key := testfed.Key("node")
 	for name, c := range map[string]struct {
@@ -107,6 +111,7 @@ func TestHostConfigRefused(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestHostFailsOnATakenPort(t *testing.T) {
 	noLeaks(t, "github.com/libp2p/go-libp2p")
 	first := newHostWith(t, Config{Key: testfed.Key("first"), Listen: []string{onTCP, onQUIC}})
@@ -121,6 +126,7 @@ func TestHostFailsOnATakenPort(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestHostLimitsConnections(t *testing.T) {
 	limits := defaultHostLimits()
 	limits.conns, limits.connsPerPeer = 8, 1
@@ -150,13 +156,14 @@ func TestHostLimitsConnections(t *testing.T) {
 	})
 }
 
+//test:e2e
 func TestHostLimitsStreams(t *testing.T) {
 	limits := defaultHostLimits()
 	limits.streamsPerPeer = 16
 	server := newHostWith(t, Config{Key: testfed.Key("server"), Listen: []string{onTCP}, limits: limits})
 	client := newHost(t, testfed.Key("client"))
-	const inboundMax = 16 / 2 // for one protocol and peer
-	server.SetStreamHandler("/test", func(network.Stream) {})
+	const inboundMax = 16 / 2                                                                // for one protocol and peer
+	server.SetStreamHandler("/test", func(s network.Stream) { _, _ = s.Write([]byte("x")) }) // and it stays open
 	connect(t, client, server)
 	open := 0
 	for range 2 * inboundMax {
@@ -165,7 +172,7 @@ func TestHostLimitsStreams(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, _ = s.Write([]byte("x"))
-		_ = s.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
+		_ = s.SetReadDeadline(time.Now().Add(patience))
 		_, err = s.Read(make([]byte, 1))
 		var reset *network.StreamError
 		if errors.As(err, &reset) {

@@ -11,6 +11,8 @@ import (
 )
 
 // TestAMemberReachesAVoterThatItIsNotConnectedTo: the member is connected to one voter, and calls another one that leads.
+//
+//test:e2e
 func TestAMemberReachesAVoterThatItIsNotConnectedTo(t *testing.T) {
 	fed := testfed.New(1, 3)
 	member, leader := newHost(t, testfed.Key("member")), newHost(t, fed.Nodes["a"][1])

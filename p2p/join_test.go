@@ -94,6 +94,7 @@ func silentAddress(t *testing.T, accepted *atomic.Int32) string {
 	return fmt.Sprintf("/ip4/127.0.0.1/tcp/%d/p2p/%s", port, idOf(t, testfed.Key("silent")))
 }
 
+//test:e2e
 func TestJoinWithTheFirstPeersDown(t *testing.T) {
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
@@ -104,7 +105,7 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 			var silent atomic.Int32
 			member := newHostWith(t, Config{Key: testfed.Key("member"), Listen: []string{onTCP, onQUIC}})
 			pin := fed.Document.Digest()
-			watch := check.StartStopwatch(t)
+			began := time.Now()
 			joined, err := Join(t.Context(), member, JoinConfig{
 				Addresses: []string{deadAddress(t), silentAddress(t, &silent), multiaddr(r.hosts[0])},
 				Region:    "a", Pin: &pin, Invitation: invite(t, fed, "a", testfed.Key("member")), Logger: quiet()})
@@ -114,7 +115,7 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 			if silent.Load() == 0 {
 				t.Error("the silent peer was never tried: the test shows nothing")
 			}
-			if d := watch.Elapsed(); d > 4*time.Second {
+			if d := time.Since(began); check.TooSlow(d, 4*time.Second) {
 				t.Errorf("took %v: one silent peer held up the others", d)
 			}
 			if joined.From != r.hosts[0].ID() || joined.Document.Digest() != pin || joined.Role != "member" {
@@ -136,6 +137,7 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
 	noLeaks(t)
 	fed := testfed.New(1, 1)
@@ -167,15 +169,18 @@ func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
 }
 
 func TestJoinGivesUpWithItsContext(t *testing.T) {
-	noLeaks(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	_, err := Join(ctx, newHost(t, testfed.Key("member")), JoinConfig{Addresses: []string{deadAddress(t)}, Region: "a", Logger: quiet()})
-	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "after 1 rounds") {
-		t.Errorf("%v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		dead := "/ip4/127.0.0.1/tcp/1/p2p/" + PeerID(testfed.Key("dead").Public()).String()
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		_, err := Join(ctx, hostsInMemory(t)(testfed.Key("member")), JoinConfig{Addresses: []string{dead}, Region: "a", Logger: quiet()})
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "after 1 rounds") {
+			t.Errorf("%v", err)
+		}
+	})
 }
 
+//test:e2e
 func TestJoinRefused(t *testing.T) {
 	noLeaks(t)
 	fed := testfed.New(2, 1)
@@ -216,6 +221,7 @@ func TestJoinRefused(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 	noLeaks(t)
 	fed := testfed.New(2, 1)
@@ -235,6 +241,8 @@ func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 
 // One address is enough for a whole federation. The node at this address tells other voters how to reach each other, in the
 // same region and in different ones.
+//
+//test:e2e
 func TestRegionsFindEachOtherByOneAddress(t *testing.T) {
 	noLeaks(t)
 	fed := testfed.New(3, 3)
@@ -267,6 +275,7 @@ func TestRegionsFindEachOtherByOneAddress(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestJoinAddressesAreChecked(t *testing.T) {
 	h := newHost(t, testfed.Key("member"))
 	for name, c := range map[string]struct {

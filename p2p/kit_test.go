@@ -14,15 +14,17 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sim/memnet"
 )
 
 const (
 	onTCP  = "/ip4/127.0.0.1/tcp/0"
 	onQUIC = "/ip4/127.0.0.1/udp/0/quic-v1"
 	// patience is how long a test waits for an expected event.
-	patience = 20 * time.Second
+	patience = check.Patience
 )
 
 func quiet() *slog.Logger { return slog.New(slog.NewTextHandler(io.Discard, nil)) }
@@ -90,6 +92,19 @@ func newHost(t *testing.T, key *pci.PrivateKey, listen ...string) host.Host {
 		listen = []string{onTCP}
 	}
 	return newHostWith(t, Config{Key: key, Listen: listen})
+}
+
+// hostsInMemory returns a function that adds hosts to a new network in memory, for a test in virtual time.
+func hostsInMemory(t *testing.T) func(*pci.PrivateKey) host.Host {
+	network := memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return time.Millisecond }})
+	return func(key *pci.PrivateKey) host.Host {
+		h, err := network.NewHost(HostKey(key))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = h.Close() })
+		return h
+	}
 }
 
 func newHostWith(t *testing.T, cfg Config) host.Host {

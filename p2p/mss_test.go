@@ -9,6 +9,8 @@ import (
 )
 
 // TestSegmentsAreLimitedBothWays: a tunnel that silently drops packets of the usual size must not stop a region.
+//
+//test:e2e
 func TestSegmentsAreLimitedBothWays(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

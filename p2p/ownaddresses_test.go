@@ -39,6 +39,8 @@ func TestOwnAddressesAreSortedByUse(t *testing.T) {
 }
 
 // TestANodeBehindManyBridgesIsFound: a node sends more addresses than b stores. Only the last one can be dialled from other machines.
+//
+//test:e2e
 func TestANodeBehindManyBridgesIsFound(t *testing.T) {
 	noLeaks(t)
 	fed := testfed.New(1, 3)
@@ -57,6 +59,7 @@ func TestANodeBehindManyBridgesIsFound(t *testing.T) {
 	check.Eventually(t, patience, "a finds c by what b knows", func() bool { return linked(a, c) })
 }
 
+//test:e2e
 func TestSeenFirst(t *testing.T) {
 	server, client := newHost(t, testfed.Key("server")), newHost(t, testfed.Key("client"))
 	connect(t, client, server)
@@ -76,6 +79,8 @@ func TestSeenFirst(t *testing.T) {
 }
 
 // TestEveryNodeIsStartedWithTheSameJoin: even the node that --join names.
+//
+//test:e2e
 func TestEveryNodeIsStartedWithTheSameJoin(t *testing.T) {
 	noLeaks(t)
 	fed := testfed.New(1, 3)

@@ -25,6 +25,7 @@ func linked(a, b host.Host) bool {
 	return a.Network().Connectedness(b.ID()) == network.Connected && b.Network().Connectedness(a.ID()) == network.Connected
 }
 
+//test:e2e
 func TestKeepersFindEachOtherByOneAddress(t *testing.T) {
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
@@ -59,6 +60,7 @@ func TestKeepersFindEachOtherByOneAddress(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestKeeperFollowsAPeerToAnotherPort(t *testing.T) {
 	noLeaks(t)
 	fed := testfed.New(1, 3)
@@ -101,6 +103,7 @@ func TestKeeperFollowsAPeerToAnotherPort(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 	noLeaks(t)
 	fed := testfed.New(1, 2+1)
@@ -122,12 +125,12 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 	check.Eventually(t, patience, "the member is one to a, and remembered", func() bool {
 		return ka.access.Role(m.ID()) == Member && len(ka.book.Invitations()) == 1 && len(ka.book.Addresses(m.ID())) > 0
 	})
-	watch := check.StartStopwatch(t)
+	began := time.Now()
 	check.Eventually(t, patience, "the file has both, for a node that is killed", func() bool {
 		onDisk := OpenAddressBook(path, quiet())
 		return len(onDisk.Addresses(b.ID())) > 0 && len(onDisk.Addresses(m.ID())) > 0
 	})
-	if took := watch.Elapsed(); took > 5*time.Second {
+	if took := time.Since(began); check.TooSlow(took, 5*time.Second) {
 		t.Errorf("the book was written %v after the peers were known: a region that is killed by then does not find itself again", took)
 	}
 	if err := errors.Join(ka.Close(), a.Close()); err != nil {
@@ -142,6 +145,7 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 	})
 }
 
+//test:e2e
 func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 	noLeaks(t)
 	fed := testfed.New(2, 1)
@@ -169,6 +173,7 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestJoinAnswerIsBounded(t *testing.T) {
 	fed := testfed.New(1, 3)
 	h := newHost(t, fed.Nodes["a"][0])
@@ -214,6 +219,7 @@ func TestJoinAnswerIsBounded(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestKeeperConfigRefused(t *testing.T) {
 	fed := testfed.New(1, 1)
 	h := newHost(t, fed.Nodes["a"][0])

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/internal/testfed"
 )
 
+//test:e2e
 func TestReach(t *testing.T) {
 	one, other := newHostWith(t, Config{Key: testfed.Key("one"), Listen: []string{onTCP}}), newHostWith(t, Config{Key: testfed.Key("other"), Listen: []string{onTCP, onQUIC}})
 	addresses := func(h host.Host) []string { return texts(h.Addrs()) }

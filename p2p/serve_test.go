@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/pci"
 )
 
 // pair is a voter of region a that serves a protocol, and another node that calls it.
@@ -31,10 +33,13 @@ type pair struct {
 func newPair(t *testing.T, client string, listen string) *pair {
 	t.Helper()
 	noLeaks(t)
+	return pairOf(t, client, func(key *pci.PrivateKey) host.Host { return newHost(t, key, listen) })
+}
+
+func pairOf(t *testing.T, client string, hostOf func(*pci.PrivateKey) host.Host) *pair {
+	t.Helper()
 	fed := testfed.New(2, 3)
-	p := &pair{fed: fed, access: newAccess(t, "a", fed.Document)}
-	p.server = newHost(t, fed.Nodes["a"][0], listen)
-	p.client = newHost(t, testfed.Key(client), listen)
+	p := &pair{fed: fed, access: newAccess(t, "a", fed.Document), server: hostOf(fed.Nodes["a"][0]), client: hostOf(testfed.Key(client))}
 	connect(t, p.client, p.server)
 	return p
 }
@@ -59,6 +64,7 @@ func (p *pair) call(t *testing.T, text string) (string, error) {
 
 func sameAgain(_ context.Context, _ peer.ID, in *echo) (*echo, error) { return in, nil }
 
+//test:e2e
 func TestCall(t *testing.T) {
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
@@ -83,6 +89,7 @@ func TestCall(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestCallRefused(t *testing.T) {
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		for who, key := range map[string]string{"stranger": "mallory", "another region's voter": "b-1"} {
@@ -104,6 +111,7 @@ func TestCallRefused(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestWrongProtocolIsRefused(t *testing.T) {
 	p := newPair(t, "a-2", onTCP)
 	p.serve(t, Limits{}, sameAgain)
@@ -115,6 +123,7 @@ func TestWrongProtocolIsRefused(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestMemberSendingRaftIsRefused(t *testing.T) {
 	p := newPair(t, "member", onTCP)
 	if _, err := p.access.Admit(p.client.ID(), invite(t, p.fed, "a", testfed.Key("member"))); err != nil {
@@ -145,52 +154,54 @@ func TestMemberSendingRaftIsRefused(t *testing.T) {
 }
 
 func TestFaults(t *testing.T) {
-	p := newPair(t, "a-2", onTCP)
-	srv := p.serve(t, Limits{Timeout: 300 * time.Millisecond}, func(ctx context.Context, _ peer.ID, in *echo) (*echo, error) {
-		switch in.Text {
-		case "fault":
-			return nil, &Fault{Code: "not-leader", Detail: strings.Repeat("ä", 1000)}
-		case "secret":
-			return nil, errors.New("the password is swordfish")
-		case "panic":
-			panic("boom")
-		case "long":
-			return &echo{strings.Repeat("x", 2<<20)}, nil
-		case "slow":
-			<-ctx.Done()
-			return nil, ctx.Err()
+	synctest.Test(t, func(t *testing.T) {
+		p := pairOf(t, "a-2", hostsInMemory(t))
+		srv := p.serve(t, Limits{Timeout: 300 * time.Millisecond}, func(ctx context.Context, _ peer.ID, in *echo) (*echo, error) {
+			switch in.Text {
+			case "fault":
+				return nil, &Fault{Code: "not-leader", Detail: strings.Repeat("ä", 1000)}
+			case "secret":
+				return nil, errors.New("the password is swordfish")
+			case "panic":
+				panic("boom")
+			case "long":
+				return &echo{strings.Repeat("x", 2<<20)}, nil
+			case "slow":
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			return in, nil
+		})
+		fault := func(text string) *Fault {
+			_, err := p.call(t, text)
+			var f *Fault
+			if !errors.As(err, &f) {
+				t.Fatalf("%s: %v, want a fault", text, err)
+			}
+			return f
 		}
-		return in, nil
-	})
-	fault := func(text string) *Fault {
-		_, err := p.call(t, text)
-		var f *Fault
-		if !errors.As(err, &f) {
-			t.Fatalf("%s: %v, want a fault", text, err)
+		if f := fault("fault"); f.Code != "not-leader" || len(f.Detail) != faultDetailBytesMax {
+			t.Errorf("code %q, detail of %d bytes", f.Code, len(f.Detail))
 		}
-		return f
-	}
-	if f := fault("fault"); f.Code != "not-leader" || len(f.Detail) != faultDetailBytesMax {
-		t.Errorf("code %q, detail of %d bytes", f.Code, len(f.Detail))
-	}
-	if f := fault("secret"); f.Code != FaultInternal || strings.Contains(f.Error(), "swordfish") {
-		t.Errorf("an internal error went out: %v", f)
-	}
-	if f := fault("long"); f.Code != FaultInternal {
-		t.Errorf("a response above the limit: %v", f)
-	}
-	if f := fault("slow"); f.Code != FaultTimeout {
-		t.Errorf("a handler out of time: %v", f)
-	}
-	if _, err := p.call(t, "panic"); err == nil {
-		t.Error("a panic was answered")
-	}
-	if got, err := p.call(t, "still there"); err != nil || got != "still there" {
-		t.Errorf("after all that: %q, %v", got, err)
-	}
-	check.Eventually(t, patience, "1 panic, 4 faults, 5 served", func() bool {
-		st := srv.Stats()
-		return st.Panics == 1 && st.Faults == 4 && st.Served == 5
+		if f := fault("secret"); f.Code != FaultInternal || strings.Contains(f.Error(), "swordfish") {
+			t.Errorf("an internal error went out: %v", f)
+		}
+		if f := fault("long"); f.Code != FaultInternal {
+			t.Errorf("a response above the limit: %v", f)
+		}
+		if f := fault("slow"); f.Code != FaultTimeout {
+			t.Errorf("a handler out of time: %v", f)
+		}
+		if _, err := p.call(t, "panic"); err == nil {
+			t.Error("a panic was answered")
+		}
+		if got, err := p.call(t, "still there"); err != nil || got != "still there" {
+			t.Errorf("after all that: %q, %v", got, err)
+		}
+		check.Eventually(t, patience, "1 panic, 4 faults, 5 served", func() bool {
+			st := srv.Stats()
+			return st.Panics == 1 && st.Faults == 4 && st.Served == 5
+		})
 	})
 }
 
@@ -209,6 +220,7 @@ func (p *pair) raw(t *testing.T, b []byte, closeWrite bool) network.Stream {
 	return s
 }
 
+//test:e2e
 func TestHostileBytes(t *testing.T) {
 	p := newPair(t, "a-2", onTCP)
 	var handled atomic.Int32
@@ -246,6 +258,7 @@ func TestHostileBytes(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestSlowPeersAreCutOff(t *testing.T) {
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
@@ -267,6 +280,7 @@ func TestSlowPeersAreCutOff(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestCallEndsWithItsContext(t *testing.T) {
 	p := newPair(t, "a-2", onTCP)
 	inside := make(chan struct{})
@@ -283,11 +297,12 @@ func TestCallEndsWithItsContext(t *testing.T) {
 	var out echo
 	began := time.Now()
 	err := Call(ctx, p.client, p.server.ID(), ProtocolSubmit, &echo{"x"}, &out)
-	if !errors.Is(err, context.Canceled) || time.Since(began) > patience/2 {
+	if !errors.Is(err, context.Canceled) || check.TooSlow(time.Since(began), 10*time.Second) {
 		t.Errorf("after %v: %v", time.Since(began), err)
 	}
 }
 
+//test:e2e
 func TestServerCloseEndsHandlersAndWaits(t *testing.T) {
 	p := newPair(t, "a-2", onTCP)
 	var ended atomic.Bool
@@ -323,6 +338,8 @@ func TestServerCloseEndsHandlersAndWaits(t *testing.T) {
 }
 
 // A node that connects may open its streams before the peer has its invitation.
+//
+//test:e2e
 func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
 	awaited := func(a *Access) int {
 		a.mu.Lock()
@@ -398,6 +415,7 @@ func TestOnlySoManyStrangersAreWaitedFor(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestStreamEndsWithTheRightToIt(t *testing.T) {
 	noLeaks(t)
 	fed := testfed.New(1, 3)
@@ -432,6 +450,8 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 }
 
 // Strangers that open streams of the join protocol and send nothing must not keep voters from using it.
+//
+//test:e2e
 func TestSilentStrangersLeavePlacesForNodes(t *testing.T) {
 	p := newPair(t, "mallory-0", onTCP)
 	srv := Serve(p.server, p.access, ProtocolJoin, (&joinServer{}).limits(), sameAgain)

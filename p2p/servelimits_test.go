@@ -1,3 +1,5 @@
+//test:e2e
+
 package p2p
 
 import (

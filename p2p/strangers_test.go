@@ -3,6 +3,7 @@ package p2p
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -16,61 +17,65 @@ import (
 type maddr = ma.Multiaddr
 
 func TestStrangerLimiter(t *testing.T) {
-	noLeaks(t)
-	fed := testfed.New(1, 3)
-	server := newHost(t, fed.Nodes["a"][0])
-	access := newAccess(t, "a", fed.Document)
-	const within = 700 * time.Millisecond
-	limiter := newStrangerLimiter(server, access, 2, within)
-	closing(t, limiter)
-	connected := func(h host.Host) bool {
-		return server.Network().Connectedness(h.ID()) == network.Connected || h.Network().Connectedness(server.ID()) == network.Connected
-	}
-	waiting := func() int { return len(limiter.strangers()) }
+	synctest.Test(t, func(t *testing.T) {
+		newHost := hostsInMemory(t)
+		fed := testfed.New(1, 3)
+		server := newHost(fed.Nodes["a"][0])
+		access := newAccess(t, "a", fed.Document)
+		const within = 700 * time.Millisecond
+		limiter := newStrangerLimiter(server, access, 2, within)
+		closing(t, limiter)
+		connected := func(h host.Host) bool {
+			return server.Network().Connectedness(h.ID()) == network.Connected || h.Network().Connectedness(server.ID()) == network.Connected
+		}
+		waiting := func() int { return len(limiter.strangers()) }
 
-	voter, member := newHost(t, fed.Nodes["a"][1]), newHost(t, testfed.Key("member"))
-	connect(t, voter, server)
-	connect(t, member, server)
-	check.Eventually(t, patience, "the member to be is a stranger", func() bool { return waiting() == 1 })
-	if _, err := access.Admit(member.ID(), invite(t, fed, "a", testfed.Key("member"))); err != nil {
-		t.Fatal(err)
-	}
-	var strangers []host.Host
-	began := time.Now()
-	for i := range 2 {
-		h := newHost(t, testfed.Key(fmt.Sprint("stranger-", i)))
-		connect(t, h, server)
-		strangers = append(strangers, h)
-	}
-	check.Eventually(t, patience, "two strangers wait", func() bool { return waiting() == 2 })
-	third := newHost(t, testfed.Key("stranger-2"))
-	_ = third.Connect(t.Context(), addrInfo(server))
-	check.Eventually(t, patience, "a stranger too many is turned away", func() bool { return !connected(third) })
-	if d := time.Since(began); d < within && (!connected(strangers[0]) || !connected(strangers[1])) {
-		t.Errorf("a stranger in time was turned away after %v", d)
-	}
-	check.Eventually(t, patience, "strangers are turned away when their time is over", func() bool {
-		return !connected(strangers[0]) && !connected(strangers[1])
+		voter, member := newHost(fed.Nodes["a"][1]), newHost(testfed.Key("member"))
+		connect(t, voter, server)
+		connect(t, member, server)
+		check.Eventually(t, patience, "the member to be is a stranger", func() bool { return waiting() == 1 })
+		if _, err := access.Admit(member.ID(), invite(t, fed, "a", testfed.Key("member"))); err != nil {
+			t.Fatal(err)
+		}
+		var strangers []host.Host
+		began := time.Now()
+		for i := range 2 {
+			h := newHost(testfed.Key(fmt.Sprint("stranger-", i)))
+			connect(t, h, server)
+			strangers = append(strangers, h)
+		}
+		check.Eventually(t, patience, "two strangers wait", func() bool { return waiting() == 2 })
+		third := newHost(testfed.Key("stranger-2"))
+		_ = third.Connect(t.Context(), addrInfo(server))
+		check.Eventually(t, patience, "a stranger too many is turned away", func() bool { return !connected(third) })
+		if d := time.Since(began); d < within && (!connected(strangers[0]) || !connected(strangers[1])) {
+			t.Errorf("a stranger in time was turned away after %v", d)
+		}
+		check.Eventually(t, patience, "strangers are turned away when their time is over", func() bool {
+			return !connected(strangers[0]) && !connected(strangers[1])
+		})
+		if d := time.Since(began); d < within {
+			t.Errorf("they were turned away after %v, before %v", d, within)
+		}
+		stays(t, "voter and member are connected", within, func() bool { return connected(voter) && connected(member) })
 	})
-	if d := time.Since(began); d < within {
-		t.Errorf("they were turned away after %v, before %v", d, within)
-	}
-	stays(t, "voter and member are connected", within, func() bool { return connected(voter) && connected(member) })
 }
 
 func TestStrangerLimiterFindsThoseWhoBecomeStrangers(t *testing.T) {
-	noLeaks(t)
-	fed := testfed.New(1, 1)
-	server, member := newHost(t, fed.Nodes["a"][0]), newHost(t, testfed.Key("member"))
-	access := newAccess(t, "a", fed.Document)
-	text := invite(t, fed, "a", testfed.Key("member"), func(inv *Invitation) { inv.ExpiresMillis = time.Now().Add(time.Second).UnixMilli() })
-	if _, err := access.Admit(member.ID(), text); err != nil {
-		t.Fatal(err)
-	}
-	limiter := newStrangerLimiter(server, access, strangerConnsMax, 200*time.Millisecond)
-	closing(t, limiter)
-	connect(t, member, server)
-	check.Eventually(t, patience, "the member whose invitation ran out is turned away", func() bool {
-		return server.Network().Connectedness(member.ID()) != network.Connected && member.Network().Connectedness(server.ID()) != network.Connected
+	synctest.Test(t, func(t *testing.T) {
+		newHost := hostsInMemory(t)
+		fed := testfed.New(1, 1)
+		server, member := newHost(fed.Nodes["a"][0]), newHost(testfed.Key("member"))
+		access := newAccess(t, "a", fed.Document)
+		text := invite(t, fed, "a", testfed.Key("member"), func(inv *Invitation) { inv.ExpiresMillis = time.Now().Add(time.Second).UnixMilli() })
+		if _, err := access.Admit(member.ID(), text); err != nil {
+			t.Fatal(err)
+		}
+		limiter := newStrangerLimiter(server, access, strangerConnsMax, 200*time.Millisecond)
+		closing(t, limiter)
+		connect(t, member, server)
+		check.Eventually(t, patience, "the member whose invitation ran out is turned away", func() bool {
+			return server.Network().Connectedness(member.ID()) != network.Connected && member.Network().Connectedness(server.ID()) != network.Connected
+		})
 	})
 }

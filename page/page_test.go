@@ -1,3 +1,5 @@
+//test:e2e
+
 package page_test
 
 import (
@@ -154,7 +156,7 @@ func TestPagesWithoutCalls(t *testing.T) {
 	}
 }
 
-func TestFilters(t *testing.T) {
+func TestFiltersOfThePage(t *testing.T) {
 	s := filled(t)
 	start := s.get("/activity", http.StatusOK)
 	all, _ := rowsOf(start)

@@ -1,3 +1,5 @@
+//test:e2e
+
 package page_test
 
 import (
@@ -147,7 +149,7 @@ func TestProofOfACall(t *testing.T) {
 	}
 	s := newSite(t, func(cfg *page.Config) { cfg.Region, cfg.Calls, cfg.Approvals = c, nil, nil })
 	var link []string
-	check.Eventually(t, time.Minute, "a certificate covers the call", func() bool {
+	check.Eventually(t, check.Patience, "a certificate covers the call", func() bool {
 		if ids, _ := rowsOf(s.get("/activity", http.StatusOK)); len(ids) == 1 {
 			link = regexp.MustCompile(`href="(/activity/[^"]*/proof)"`).FindStringSubmatch(s.get("/activity/"+ids[0], http.StatusOK))
 		}

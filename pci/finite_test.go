@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/bizra/bizra/internal/check"
 )
 
 // TestFinite compares finite with strconv.ParseFloat, which is too slow for some numbers.
 func TestFinite(t *testing.T) {
-	check := func(t interface{ Errorf(string, ...any) }, token string) {
+	compare := func(t interface{ Errorf(string, ...any) }, token string) {
 		f, _ := strconv.ParseFloat(token, 64)
 		if got := finite([]byte(token)); got == math.IsInf(f, 0) {
 			t.Errorf("finite(%.400s) is %t, and strconv reads %v", token, got, f)
@@ -24,11 +26,11 @@ func TestFinite(t *testing.T) {
 		"1.7976931348623157e308", "1.7976931348623158e308", "1.7976931348623159e308", "17976931348623157" + zeros[:292], "17976931348623159" + zeros[:292],
 		beyondFloat64[:1] + "." + beyondFloat64[1:] + "e308", beyondFloat64[:1] + "." + beyondFloat64[1:308] + "1e308", "0." + zeros + beyondFloat64 + "e709", "0." + zeros + beyondFloat64[:308] + "e709",
 		"0." + zeros + "e9999", "1" + zeros, "1" + zeros + "e-100", "1" + zeros + "e-92", "0." + zeros + "1e708", "0." + zeros + "1e710"} {
-		check(t, token)
+		compare(t, token)
 	}
 	rapid.Check(t, func(rt *rapid.T) {
 		token := rapid.StringMatching(`-?(0|[1-9][0-9]{0,30})(\.[0-9]{1,30})?`).Draw(rt, "digits")
-		check(rt, fmt.Sprintf("%se%d", token, rapid.IntRange(270, 330).Draw(rt, "exponent")))
+		compare(rt, fmt.Sprintf("%se%d", token, rapid.IntRange(270, 330).Draw(rt, "exponent")))
 	})
 }
 
@@ -48,7 +50,7 @@ func TestNumbersAreReadFast(t *testing.T) {
 	}
 	usual := read("0.25")
 	for _, hard := range []string{"5e-324", "2.2250738585072011e-308", "1.7976931348623158079e308"} {
-		if took := read(hard); took > 20*usual+time.Millisecond {
+		if took := read(hard); check.TooSlow(took, 20*usual+time.Millisecond) {
 			t.Errorf("an envelope of %s takes %v to read, one of 0.25 %v", hard, took, usual)
 		}
 	}

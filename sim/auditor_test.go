@@ -215,7 +215,7 @@ func TestRun(t *testing.T) {
 	if err := Run(func() error { <-time.After(24 * time.Hour); return nil }); err != nil {
 		t.Fatal(err)
 	}
-	if time.Since(start) > time.Minute {
+	if time.Since(start) >= 24*time.Hour {
 		t.Fatal("time was not virtual")
 	}
 	if err := Run(func() error { panic("x") }); err == nil || !strings.Contains(err.Error(), "panic: x") {

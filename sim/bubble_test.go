@@ -23,7 +23,7 @@ func TestBubbleOfAZeroT(t *testing.T) {
 		synctest.Wait()
 		passed = time.Since(start)
 	})
-	if took := time.Since(began); passed != 24*time.Hour || took > time.Minute {
+	if took := time.Since(began); passed != 24*time.Hour || took >= passed {
 		t.Errorf("%v passed in the bubble, %v outside", passed, took)
 	}
 }

@@ -26,6 +26,8 @@ import (
 
 // TestPartsOfANode compares a simulated federation with one in [node.OSEnv], the environment of cmd/bizra. Voters must serve
 // the same protocols, and so must members. Together, they must have the same metrics.
+//
+//test:e2e
 func TestPartsOfANode(t *testing.T) {
 	t.Parallel()
 	partsOnMachine := startOnMachine(t)
@@ -54,7 +56,7 @@ func TestPartsOfANode(t *testing.T) {
 			}
 		}
 	}()
-	check.Eventually(t, time.Minute, "nodes on a machine have the same parts as simulated ones", func() bool {
+	check.Eventually(t, check.Patience, "nodes on a machine have the same parts as simulated ones", func() bool {
 		machine = partsOnMachine()
 		return maps.EqualFunc(machine, simulated, slices.Equal)
 	})

@@ -34,7 +34,7 @@ func TestWatchdog(t *testing.T) {
 			return nil
 		})
 	}()
-	check.Eventually(t, time.Minute, "a goroutine waits for the lock", waiting.Load)
+	check.Eventually(t, check.Patience, "a goroutine waits for the lock", waiting.Load)
 	dumps := make(chan []byte, 1)
 	dog := NewWatchdog(200*time.Millisecond, func(d []byte) { dumps <- d })
 	defer dog.Stop()

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
 # Measures statement coverage: one line per package, lowest first, then the total. A statement is covered if any test runs it,
 # of any package, in the test's own process or in one that the test started.
-# usage: tools/cover.sh PERCENT_MIN TIMEOUT PARALLEL
+# usage: tools/cover.sh PERCENT_MIN TIMEOUT
 # The profile stays in bin/cover.out: `go tool cover -html=bin/cover.out` shows it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 GO=${GO:-go}
-minimum=${1:?usage: tools/cover.sh PERCENT_MIN TIMEOUT PARALLEL}
-timeout=${2:?usage: tools/cover.sh PERCENT_MIN TIMEOUT PARALLEL}
-parallel=${3:?usage: tools/cover.sh PERCENT_MIN TIMEOUT PARALLEL}
+minimum=${1:?usage: tools/cover.sh PERCENT_MIN TIMEOUT}
+timeout=${2:?usage: tools/cover.sh PERCENT_MIN TIMEOUT}
 
 # These packages only serve tests and linters, so they do not count.
 not_product='client/testnode|e2e|fsm/store/storetest'
@@ -21,8 +20,10 @@ mkdir -p "$counters/tests" "$counters/processes"
 # Programs write their counters to GOCOVERDIR. `go test` sets it to a folder that it deletes, so -exec sets it again.
 # Every package is instrumented in the same way, so each is compiled once for all tests.
 passed=yes
-"$GO" test -p "$parallel" -timeout "$timeout" -vet off -coverpkg ./... -exec "env GOCOVERDIR=$counters/processes" ./... \
-	-args -test.gocoverdir="$counters/tests" 2>&1 | sed -u '/^\t.*coverage: 0.0%/d; s/\tcoverage: .*//' || passed=no
+for tier in unit e2e all; do
+	tools/test.sh "$tier" -timeout "$timeout" -coverpkg ./... -exec "env GOCOVERDIR=$counters/processes" \
+		-args -test.gocoverdir="$counters/tests" 2>&1 | sed -u '/^\t.*coverage: 0.0%/d; s/\tcoverage: .*//' || passed=no
+done
 export LC_ALL=C # for sort and awk
 "$GO" tool covdata textfmt -i "$counters/tests,$counters/processes" -o "$counters/all.out"
 rm -r "$counters/tests" "$counters/processes"

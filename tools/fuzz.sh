@@ -1,16 +1,14 @@
 #!/usr/bin/env bash
 # Runs every fuzz target of the module, one after the other.
-# usage: tools/fuzz.sh TIME [PART PARTS]
-#   TIME        per target, as go test -fuzztime takes it: 20s, 500x
-#   PART PARTS  selects packages: 1 4 means the first, the fifth, the ninth…
+# usage: tools/fuzz.sh TIME
+#   TIME  per target, as go test -fuzztime takes it: 20s, 500x
 #
 # If a target fails, go test writes the input into testdata/fuzz of its package.
 # Commit it with the fix, so that `go test` repeats it.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 GO=${GO:-go}
-fuzztime=${1:?usage: tools/fuzz.sh TIME [PART PARTS]}
-part=${2:-0} parts=${3:-1}
+fuzztime=${1:?usage: tools/fuzz.sh TIME}
 # Coverage guidance needs every package to be compiled again. For a run of a few seconds, that is not worth the time.
 guided=(-fuzz=.)
 [[ $fuzztime =~ ^[1-5]s$ ]] && guided=()
@@ -28,13 +26,10 @@ run_target() {
 
 passed=0
 failed=()
-packages=0
 while IFS=$'\t' read -r package dir; do
 	[ -n "$dir" ] || continue
 	names=$(cat "$dir"/*_test.go 2>/dev/null | sed -nE 's/^func (Fuzz[A-Za-z0-9_]*)\(.*/\1/p' | sort -u)
 	[ -n "$names" ] || continue
-	packages=$((packages + 1))
-	[ $((packages % parts)) -eq $((part % parts)) ] || continue
 	"$GO" test -c "${guided[@]}" -o "$work/test" "$package" # once, not for each target
 	for name in $names; do
 		echo "fuzz $package $name ($fuzztime)"

@@ -5,17 +5,18 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    # New vulnerabilities appear without a commit of ours.
-    - cron: "23 4 * * 1"
+    # Every night. New vulnerabilities also appear without a commit of ours.
+    - cron: "23 4 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
-# Deploy runs when the four other jobs have passed. Most steps are those of .ci/run.
+# Deploy runs when the four other jobs have passed. The job "all" runs at night and on request.
 jobs:
   lint:
     runs-on: ubuntu-latest
@@ -40,10 +41,10 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - {name: all tests, steps: test}
+          - {name: unit, steps: test}
+          - {name: end to end, steps: test-e2e}
           - {name: coverage of 90 %, steps: cover}
           - {name: Gini and FATE gates, steps: gates}
-          - {name: hard tests, steps: race model faults fuzz browser}
     runs-on: ubuntu-latest
     timeout-minutes: 45
     steps:
@@ -76,3 +77,12 @@ jobs:
       - *checkout
       - *go
       - run: bash .ci/run chart monitoring upgrade
+
+  all:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 300
+    steps:
+      - *checkout
+      - *go
+      - run: bash .ci/run test-all

@@ -1,3 +1,5 @@
+//test:e2e
+
 package backup_test
 
 import (

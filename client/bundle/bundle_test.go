@@ -16,7 +16,9 @@ import (
 )
 
 // A bundle can be checked without a node: the federation document is enough.
-func Example() {
+//
+//test:e2e
+func Example_offline() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	node, err := testnode.Start(ctx) // in your program: a node of your region

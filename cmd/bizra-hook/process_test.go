@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/hook"
 	"github.com/bizra/bizra/hook/agentcli"
 	"github.com/bizra/bizra/hook/relay"
+	"github.com/bizra/bizra/internal/check"
 )
 
 // build builds the programs and returns the path of bizra-hook. If the test measures coverage, so do they.
@@ -86,11 +87,28 @@ func useNoNode(t testing.TB, home string) {
 }
 
 // TestProcess runs the program as an agent CLI does: without a home, then without a service, then with one.
+//
+//test:e2e
 func TestProcess(t *testing.T) {
 	program, home := build(t), filepath.Join(t.TempDir(), "home")
+	// answer returns the decision about a call. A service that does not take it within a second counts as absent. Without bizra-judge
+	// the call is then blocked, so the test waits for a call that the service takes.
+	served := false
+	answer := func(event string, args ...string) (out string) {
+		var errOut string
+		var code int
+		check.Eventually(t, check.Patience, "the service takes a call", func() bool {
+			out, errOut, code, _ = runHook(t, program, event, args...)
+			return !served || !strings.Contains(errOut, "bizra-judge")
+		})
+		if code != agentcli.ExitDone {
+			t.Errorf("exit code %d: %s%s", code, out, errOut)
+		}
+		return out
+	}
 	harmless := func(when string) {
-		if out, errOut, code, _ := runHook(t, program, before("t1", "ls"), "--home", home); code != agentcli.ExitDone || out != "{}\n" {
-			t.Errorf("%s, a harmless call: %d %s%s", when, code, out, errOut)
+		if out := answer(before("t1", "ls"), "--home", home); out != "{}\n" {
+			t.Errorf("%s, a harmless call: %s", when, out)
 		}
 	}
 	harmless("without a home")
@@ -98,8 +116,8 @@ func TestProcess(t *testing.T) {
 	harmless("without a service")
 	t.Setenv("BIZRA_HOME", home)
 	harmful := func(when string) {
-		if out, errOut, code, _ := runHook(t, program, before("t2", "rm -rf /"), "--cli", "claude"); code != agentcli.ExitDone || !strings.Contains(out, `"permissionDecision":"deny"`) {
-			t.Errorf("%s, a harmful call: %d %s%s", when, code, out, errOut)
+		if out := answer(before("t2", "rm -rf /"), "--cli", "claude"); !strings.Contains(out, `"permissionDecision":"deny"`) {
+			t.Errorf("%s, a harmful call: %s", when, out)
 		}
 	}
 	harmful("without a service")
@@ -119,6 +137,7 @@ func TestProcess(t *testing.T) {
 		t.Errorf("without bizra-judge: %d %s%s, want the call blocked, and what to do", code, out, errOut)
 	}
 	serveHooks(t, home) // bizra-judge is not needed then
+	served = true
 	harmless("with a service")
 	harmful("with a service")
 }

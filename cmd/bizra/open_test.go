@@ -68,6 +68,8 @@ func TestAccess(t *testing.T) {
 }
 
 // TestOwnerOfAConnection uses the kernel's table with this process as the client, and a table with another user.
+//
+//test:e2e
 func TestOwnerOfAConnection(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {

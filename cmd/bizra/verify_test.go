@@ -32,6 +32,8 @@ func writeBundle(e *testscript.Env, bundle, document []byte) error {
 }
 
 // TestVerifyScripts runs testdata/verify with a bundle.json and a federation.json.
+//
+//test:e2e
 func TestVerifyScripts(t *testing.T) {
 	t.Parallel()
 	bundle, document := madeBundle(t)

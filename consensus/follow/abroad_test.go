@@ -50,6 +50,8 @@ func (c *Copy) reaches(t testing.TB, o *origin) {
 
 // TestCopiesOverLibp2p lets a voter of region b copy region a's ledger, with real access rules. The origin restarts. The copy restarts
 // from its disk, once with damaged files. A voter that only a's ledger lists gets access. At the end, the origin lies.
+//
+//test:e2e
 func TestCopiesOverLibp2p(t *testing.T) {
 	fed := openFed()
 	o := newOriginAt(t, fed, "a", time.Now().UnixMilli()).grow(700).seal()

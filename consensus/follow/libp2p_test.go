@@ -1,3 +1,5 @@
+//test:e2e
+
 package follow
 
 import (
@@ -24,7 +26,7 @@ import (
 const (
 	overTCP  = "/ip4/127.0.0.1/tcp/0"
 	overQUIC = "/ip4/127.0.0.1/udp/0/quic-v1"
-	patience = 30 * time.Second
+	patience = check.Patience
 )
 
 func newHost(t testing.TB, key *pci.PrivateKey, listen string) host.Host {
@@ -104,7 +106,7 @@ func (r *following) stop(t testing.TB) {
 	r.cancel()
 	select {
 	case <-r.done:
-	case <-time.After(10 * time.Second):
+	case <-time.After(patience):
 		t.Fatal("Run did not end with its context")
 	}
 }
@@ -149,9 +151,9 @@ func TestOverLibp2p(t *testing.T) {
 	}
 	for range 20 { // much more often than heartbeats
 		o.grow(1)
-		watch := check.StartStopwatch(t)
+		began := time.Now()
 		r.reaches(t, o)
-		if d := watch.Elapsed(); d > 2*time.Second {
+		if d := time.Since(began); check.TooSlow(d, 2*time.Second) {
 			t.Fatalf("an entry came after %v", d)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
@@ -190,7 +191,7 @@ func (l *liveNode) serveKeys() {
 
 func (l *liveNode) submit(what string, raw ...[]byte) {
 	l.t.Helper()
-	ctx, cancel := context.WithTimeout(l.t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(l.t.Context(), check.Patience)
 	defer cancel()
 	outcomes, err := l.queue.Submit(ctx, raw)
 	for err != nil && ctx.Err() == nil { // a leader may not be elected yet
@@ -226,114 +227,118 @@ func startVoters(t *testing.T, nodes []*liveNode) {
 // TestALeaderThatDiffersStopsThoughNoCertificateComes cuts off all other regions, so that no more seals are published. A leader
 // whose state differs from its voters' must still stop, and must not continue to return receipts.
 func TestALeaderThatDiffersStopsThoughNoCertificateComes(t *testing.T) {
-	net := testhosts.New(t, 3, 0)
-	var nodes []*liveNode
-	for _, n := range net.Nodes {
-		nodes = append(nodes, newLiveNode(t, net, n))
-	}
-	startVoters(t, nodes)
-	agent, sent := net.Fed.Agent("agent-1", time.Now().UnixMilli()), 0
-	open := func(l *liveNode) {
-		sent++
-		agent.NowMillis = time.Now().UnixMilli()
-		l.submit("open a session", agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", sent)}, "").Canonical())
-	}
-	check.Eventually(t, 30*time.Second, "a voter to withhold a seal", func() (withheld bool) {
-		open(nodes[0])
-		if err := nodes[0].stale(t.Context(), func(v StateView) error {
-			withheld = v.Withheld() > 0
-			return nil
-		}); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		net := testhosts.InMemory(t, 3, 0)
+		var nodes []*liveNode
+		for _, n := range net.Nodes {
+			nodes = append(nodes, newLiveNode(t, net, n))
 		}
-		return withheld
+		startVoters(t, nodes)
+		agent, sent := net.Fed.Agent("agent-1", time.Now().UnixMilli()), 0
+		open := func(l *liveNode) {
+			sent++
+			agent.NowMillis = time.Now().UnixMilli()
+			l.submit("open a session", agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", sent)}, "").Canonical())
+		}
+		check.Eventually(t, check.Patience, "a voter to withhold a seal", func() (withheld bool) {
+			open(nodes[0])
+			if err := nodes[0].stale(t.Context(), func(v StateView) error {
+				withheld = v.Withheld() > 0
+				return nil
+			}); err != nil {
+				t.Fatal(err)
+			}
+			return withheld
+		})
+		leader := nodes[slices.IndexFunc(nodes, func(l *liveNode) bool { return l.region.IsLeader() })]
+		leader.differs.Store(true)
+		open(leader) // its receipt differs from those of all other voters
+		check.Eventually(t, check.Patience, "the leader to stop", func() bool { return leader.diverged.Load() != nil })
+		for i, l := range nodes {
+			if d := l.diverged.Load(); d != nil && l != leader {
+				t.Errorf("voter %d stops, and the leader differs: %v", i, d)
+			}
+		}
 	})
-	leader := nodes[slices.IndexFunc(nodes, func(l *liveNode) bool { return l.region.IsLeader() })]
-	leader.differs.Store(true)
-	open(leader) // its receipt differs from those of all other voters
-	check.Eventually(t, 10*time.Second, "the leader to stop", func() bool { return leader.diverged.Load() != nil })
-	for i, l := range nodes {
-		if d := l.diverged.Load(); d != nil && l != leader {
-			t.Errorf("voter %d stops, and the leader differs: %v", i, d)
-		}
-	}
 }
 
 // A region of three accepts proofs on every node and agrees on its seals. One voter fails for good. A new node gets the
 // region's keys over the network and replaces it. Leadership can be transferred to a chosen voter.
 func TestRegionWithEverything(t *testing.T) {
-	net := testhosts.New(t, 3, 1)
-	var nodes []*liveNode
-	for _, n := range net.Nodes {
-		nodes = append(nodes, newLiveNode(t, net, n))
-	}
-	nodes[3].serveKeys()
-	startVoters(t, nodes[:3])
-	now := time.Now().UnixMilli()
-	agent, operator := net.Fed.Agent("agent-1", now), net.Fed.Operator("a", now)
-	session := 0
-	open := func() []byte {
-		session++
-		return agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", session)}, "").Canonical()
-	}
-	for i, l := range nodes {
-		var batch [][]byte
-		for range 20 {
-			batch = append(batch, open())
+	synctest.Test(t, func(t *testing.T) {
+		net := testhosts.InMemory(t, 3, 1)
+		var nodes []*liveNode
+		for _, n := range net.Nodes {
+			nodes = append(nodes, newLiveNode(t, net, n))
 		}
-		l.submit(fmt.Sprintf("through node %d", i), batch...)
-	}
-	agree := func(what string, nodes ...*liveNode) {
-		t.Helper()
-		check.Eventually(t, 20*time.Second, what, func() bool {
-			for _, l := range nodes {
-				var last int64
-				if err := staleReader(l.region)(t.Context(), func(v StateView) error {
-					last = v.Seals() - 1
-					return nil
-				}); err != nil {
-					t.Fatal(err)
-				}
-				if n, ok := l.seals.Agreed(); !ok || n != last {
-					return false
-				}
-			}
-			return true
-		})
+		nodes[3].serveKeys()
+		startVoters(t, nodes[:3])
+		now := time.Now().UnixMilli()
+		agent, operator := net.Fed.Agent("agent-1", now), net.Fed.Operator("a", now)
+		session := 0
+		open := func() []byte {
+			session++
+			return agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": fmt.Sprintf("s-%d", session)}, "").Canonical()
+		}
 		for i, l := range nodes {
-			if d := l.diverged.Load(); d != nil {
-				t.Fatalf("node %d: %v", i, d)
+			var batch [][]byte
+			for range 20 {
+				batch = append(batch, open())
 			}
+			l.submit(fmt.Sprintf("through node %d", i), batch...)
 		}
-	}
-	agree("all agree on the newest seal", nodes[:3]...)
-
-	nodes[2].close() // it never returns
-	operator.NowMillis = time.Now().UnixMilli()
-	nodes[0].submit("replace", operator.Sign(fsm.ActionRegionVoter,
-		voterChange(fsm.VoterReplace, nodes[3].Key.Public(), "a-4", "replaces", fmt.Sprintf("%x", nodes[2].Key.Public())), "").Canonical())
-	voting := func() string {
-		var names []string
-		for _, id := range RaftVoters(nodes[0].region.Configuration()) {
+		agree := func(what string, nodes ...*liveNode) {
+			t.Helper()
+			check.Eventually(t, check.Patience, what, func() bool {
+				for _, l := range nodes {
+					var last int64
+					if err := staleReader(l.region)(t.Context(), func(v StateView) error {
+						last = v.Seals() - 1
+						return nil
+					}); err != nil {
+						t.Fatal(err)
+					}
+					if n, ok := l.seals.Agreed(); !ok || n != last {
+						return false
+					}
+				}
+				return true
+			})
 			for i, l := range nodes {
-				if l.ID() == id {
-					names = append(names, fmt.Sprint(i))
+				if d := l.diverged.Load(); d != nil {
+					t.Fatalf("node %d: %v", i, d)
 				}
 			}
 		}
-		return strings.Join(names, " ")
-	}
-	check.Eventually(t, 30*time.Second, "the new node votes", func() bool { return voting() == "0 1 3" })
-	agree("the new one agrees as well", nodes[0], nodes[1], nodes[3])
+		agree("all agree on the newest seal", nodes[:3]...)
 
-	agent.NowMillis = time.Now().UnixMilli()
-	nodes[3].submit("through the new voter", open())
-	operator.NowMillis = time.Now().UnixMilli()
-	target := nodes[3].Key.Public()
-	nodes[1].submit("transfer", operator.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterTransfer, target, ""), "").Canonical())
-	check.Eventually(t, 20*time.Second, "the new voter leads", nodes[3].region.IsLeader)
-	nodes[1].submit("after the transfer", open())
-	if got := RaftVoters(nodes[3].region.Configuration()); len(got) != 3 {
-		t.Errorf("the new voter knows the voters %v, want three", got)
-	}
+		nodes[2].close() // it never returns
+		operator.NowMillis = time.Now().UnixMilli()
+		nodes[0].submit("replace", operator.Sign(fsm.ActionRegionVoter,
+			voterChange(fsm.VoterReplace, nodes[3].Key.Public(), "a-4", "replaces", fmt.Sprintf("%x", nodes[2].Key.Public())), "").Canonical())
+		voting := func() string {
+			var names []string
+			for _, id := range RaftVoters(nodes[0].region.Configuration()) {
+				for i, l := range nodes {
+					if l.ID() == id {
+						names = append(names, fmt.Sprint(i))
+					}
+				}
+			}
+			return strings.Join(names, " ")
+		}
+		check.Eventually(t, check.Patience, "the new node votes", func() bool { return voting() == "0 1 3" })
+		agree("the new one agrees as well", nodes[0], nodes[1], nodes[3])
+
+		agent.NowMillis = time.Now().UnixMilli()
+		nodes[3].submit("through the new voter", open())
+		operator.NowMillis = time.Now().UnixMilli()
+		target := nodes[3].Key.Public()
+		nodes[1].submit("transfer", operator.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterTransfer, target, ""), "").Canonical())
+		check.Eventually(t, check.Patience, "the new voter leads", nodes[3].region.IsLeader)
+		nodes[1].submit("after the transfer", open())
+		if got := RaftVoters(nodes[3].region.Configuration()); len(got) != 3 {
+			t.Errorf("the new voter knows the voters %v, want three", got)
+		}
+	})
 }

@@ -393,38 +393,40 @@ func TestSealsCountMajority(t *testing.T) {
 
 // The same over the network with the real state machine. One replica has applied another proof, and its next seal shows it.
 func TestSealsFindADivergedStateMachine(t *testing.T) {
-	net := testhosts.New(t, 3, 0)
-	diverged := make(chan *Divergence, 3)
-	var seals []*Seals
-	for i, n := range net.Nodes {
-		m := newMachine(t, net.Fed)
-		session := "same"
-		if i == 2 {
-			session = "another"
+	synctest.Test(t, func(t *testing.T) {
+		net := testhosts.InMemory(t, 3, 0)
+		diverged := make(chan *Divergence, 3)
+		var seals []*Seals
+		for i, n := range net.Nodes {
+			m := newMachine(t, net.Fed)
+			session := "same"
+			if i == 2 {
+				session = "another"
+			}
+			agent := testfed.New(1, 3, testfed.Open).Agent("agent-1", startMillis)
+			m.submit(t, agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": session}, ""))
+			m.apply(t, fsm.EncodeSeal())
+			asker := serveStatus(t, n, StatusConfig{Read: m.read})
+			s := NewSeals(SealsConfig{Self: n.ID(), Voters: net.VoterIDs, Read: m.read, Ask: asker.Seals, OnDiverged: func(d *Divergence) { diverged <- d },
+				OnAgreed: func(int64) {}, Logger: slog.New(slog.DiscardHandler)})
+			t.Cleanup(func() { s.Close() })
+			seals = append(seals, s)
 		}
-		agent := testfed.New(1, 3, testfed.Open).Agent("agent-1", startMillis)
-		m.submit(t, agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": session}, ""))
-		m.apply(t, fsm.EncodeSeal())
-		asker := serveStatus(t, n, StatusConfig{Read: m.read})
-		s := NewSeals(SealsConfig{Self: n.ID(), Voters: net.VoterIDs, Read: m.read, Ask: asker.Seals, OnDiverged: func(d *Divergence) { diverged <- d },
-			OnAgreed: func(int64) {}, Logger: slog.New(slog.DiscardHandler)})
-		t.Cleanup(func() { s.Close() })
-		seals = append(seals, s)
-	}
-	select {
-	case d := <-diverged:
-		if d.Number != 0 || d.Own.Size != 2 || d.Own.Body == d.Majority.Body || slices.Contains(d.With, net.Nodes[2].ID()) {
-			t.Errorf("%v", d)
+		select {
+		case d := <-diverged:
+			if d.Number != 0 || d.Own.Size != 2 || d.Own.Body == d.Majority.Body || slices.Contains(d.With, net.Nodes[2].ID()) {
+				t.Errorf("%v", d)
+			}
+		case <-time.After(10 * time.Second):
+			t.Fatal("nobody noticed")
 		}
-	case <-time.After(10 * time.Second):
-		t.Fatal("nobody noticed")
-	}
-	check.Eventually(t, 10*time.Second, "the majority agrees", func() bool {
-		a, okA := seals[0].Agreed()
-		b, okB := seals[1].Agreed()
-		return okA && okB && a == 0 && b == 0
+		check.Eventually(t, 10*time.Second, "the majority agrees", func() bool {
+			a, okA := seals[0].Agreed()
+			b, okB := seals[1].Agreed()
+			return okA && okB && a == 0 && b == 0
+		})
+		if _, ok := seals[2].Agreed(); ok || len(diverged) > 0 {
+			t.Error("the one that differs agrees, or another stopped")
+		}
 	})
-	if _, ok := seals[2].Agreed(); ok || len(diverged) > 0 {
-		t.Error("the one that differs agrees, or another stopped")
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -49,7 +50,7 @@ func ledgerOf(t *testing.T, agents ...string) *fsm.Machine {
 // memberOf returns the reader of a member. The member knows only one voter, which does not lead.
 func memberOf(t *testing.T, own, regions *fsm.Machine) *Reader {
 	t.Helper()
-	nodes := testhosts.New(t, 3, 1).Nodes
+	nodes := testhosts.InMemory(t, 3, 1).Nodes
 	for _, n := range nodes[:2] {
 		voter := &fakeRaft{state: regions, self: n.RaftID(), leader: nodes[0].RaftID()}
 		srv := Serve(n.Host, n.Access, func() Raft { return voter })
@@ -71,30 +72,34 @@ func TestMemberComparesItsLedger(t *testing.T) {
 		"entries that no voter has": {[]string{"alice", "bob"}, ErrLedgerDiffers},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := memberOf(t, ledgerOf(t, c.agents...), ledgerOf(t, "alice"))
-			var reported error
-			r.OnDiffers = func(err error) { reported = err }
-			v, err := r.View(t.Context())
-			if err == nil {
-				err = v.Close()
-			}
-			if !errors.Is(err, c.want) || !errors.Is(reported, c.want) {
-				t.Errorf("View returned %v and reported %v, want %v for both", err, reported, c.want)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				r := memberOf(t, ledgerOf(t, c.agents...), ledgerOf(t, "alice"))
+				var reported error
+				r.OnDiffers = func(err error) { reported = err }
+				v, err := r.View(t.Context())
+				if err == nil {
+					err = v.Close()
+				}
+				if !errors.Is(err, c.want) || !errors.Is(reported, c.want) {
+					t.Errorf("View returned %v and reported %v, want %v for both", err, reported, c.want)
+				}
+			})
 		})
 	}
 }
 
 func TestMemberThatIsBehindAnswersNoRead(t *testing.T) {
-	regions := ledgerOf(t, "alice", "bob")
-	r := memberOf(t, ledgerOf(t, "alice"), regions)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	var expected int64
-	r.Expect = func(size int64) { expected = size; cancel() }
-	if _, err := r.View(ctx); !errors.Is(err, ErrNoLeader) || expected != regions.Size() {
-		t.Errorf("View waited for %d entries and returned %v, want %d entries and ErrNoLeader", expected, err, regions.Size())
-	}
+	synctest.Test(t, func(t *testing.T) {
+		regions := ledgerOf(t, "alice", "bob")
+		r := memberOf(t, ledgerOf(t, "alice"), regions)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var expected int64
+		r.Expect = func(size int64) { expected = size; cancel() }
+		if _, err := r.View(ctx); !errors.Is(err, ErrNoLeader) || expected != regions.Size() {
+			t.Errorf("View waited for %d entries and returned %v, want %d entries and ErrNoLeader", expected, err, regions.Size())
+		}
+	})
 }
 
 // FuzzRequest checks that a voter answers only requests of the known version, and never with more entries than it has.

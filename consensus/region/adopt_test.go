@@ -15,7 +15,9 @@ import (
 
 // A document is adopted while proofs are committed. Every voter must use it, including one that needs a snapshot. Proofs with
 // the old policy hash are then refused.
-func TestAdopt(t *testing.T) {
+//
+//test:e2e
+func TestRealRegionAdopts(t *testing.T) {
 	c := newReal(t)
 	l := c.leader()
 	first := c.fed
@@ -67,7 +69,7 @@ func TestAdopt(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range c.nodes {
-		check.Eventually(t, time.Minute, "all to hold the same", func() bool {
+		check.Eventually(t, check.Patience, "all to hold the same", func() bool {
 			return n.current().Status().Entries == l.current().Status().Entries
 		})
 		n.view(t, func(v *fsm.View) {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/internal/check"
 )
 
 // FuzzConfiguration decodes configurations from log entries and snapshots.
@@ -103,7 +105,7 @@ func FuzzRaftStream(f *testing.F) {
 		}
 	}()
 	f.Fuzz(func(t *testing.T, b []byte) {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), check.Patience)
 		defer cancel()
 		conn, err := (&memNode{net, from}).Open(ctx, "self")
 		if err != nil {

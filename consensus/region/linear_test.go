@@ -1,3 +1,5 @@
+//test:e2e
+
 package region
 
 import (
@@ -406,7 +408,7 @@ func (l *linearRun) agree() {
 		})
 		return size, root
 	}
-	check.Eventually(l.c.t, 90*time.Second, "all replicas to hold the same", func() bool {
+	check.Eventually(l.c.t, check.Patience, "all replicas to hold the same", func() bool {
 		size, first := root(l.c.nodes[0])
 		for _, n := range l.c.nodes[1:] {
 			if s, r := root(n); s != size || r != first {
@@ -505,7 +507,7 @@ func TestStaleReadsAreFoundOut(t *testing.T) {
 		for _, c := range callers {
 			clients.Go(c.run)
 		}
-		check.Eventually(t, 20*time.Second, "some operations", func() bool { return l.decided.Load() > int64(300*(round+1)) })
+		check.Eventually(t, check.Patience, "some operations", func() bool { return l.decided.Load() > int64(300*(round+1)) })
 		l.stop.Store(true)
 		clients.Wait()
 		if session, result := l.check(); result == porcupine.Illegal {

@@ -1,3 +1,5 @@
+//test:e2e
+
 package region
 
 import (
@@ -186,7 +188,7 @@ func (c *realRegion) prepare(n *realNode) *Region {
 func (c *realRegion) leader() *realNode {
 	c.t.Helper()
 	var found *realNode
-	check.Eventually(c.t, time.Minute, "a leader that takes proofs", func() bool {
+	check.Eventually(c.t, check.Patience, "a leader that takes proofs", func() bool {
 		for _, n := range c.nodes {
 			r := n.current()
 			if r == nil || !r.IsLeader() {
@@ -213,7 +215,7 @@ func (c *realRegion) submit(n *realNode, agent *testfed.Sender, session string) 
 	if err := env.Verify(); err != nil {
 		c.t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
 	defer cancel()
 	receipts, err := propose(ctx, n.current(), env.Canonical())
 	if err != nil {
@@ -275,7 +277,7 @@ func TestRealRegion(t *testing.T) {
 	caughtUp := func(n *realNode) func() bool {
 		return func() bool { return n.current().Status().Entries >= l.current().Status().Entries }
 	}
-	check.Eventually(t, time.Minute, "the snapshot to be installed", caughtUp(away))
+	check.Eventually(t, check.Patience, "the snapshot to be installed", caughtUp(away))
 	if away.opened < before+2 {
 		t.Error("no snapshot was installed: the test does not test")
 	}
@@ -289,7 +291,7 @@ func TestRealRegion(t *testing.T) {
 	}
 	receipts = append(receipts, c.submit(away, agent, "s-last"))
 	for _, n := range c.nodes {
-		check.Eventually(t, time.Minute, "all to hold the same", func() bool {
+		check.Eventually(t, check.Patience, "all to hold the same", func() bool {
 			return n.current().Status().Entries == away.current().Status().Entries
 		})
 		n.view(t, func(v *fsm.View) {
@@ -321,7 +323,7 @@ func TestRealRegionAttests(t *testing.T) {
 	c.submit(l, c.fed.Agent("agent-1", time.Now().UnixMilli()), "s-first")
 	var seal *fsm.Seal
 	var err error
-	check.Eventually(t, time.Minute, "a seal", func() bool {
+	check.Eventually(t, check.Patience, "a seal", func() bool {
 		l.view(t, func(v *fsm.View) { seal, err = v.SealAt(0) })
 		return err == nil
 	})
@@ -341,7 +343,7 @@ func TestRealRegionAttests(t *testing.T) {
 		}
 	}
 	for _, n := range c.nodes {
-		check.Eventually(t, time.Minute, "all to have the certificate", func() (ok bool) {
+		check.Eventually(t, check.Patience, "all to have the certificate", func() (ok bool) {
 			n.view(t, func(v *fsm.View) {
 				certified, err := v.Certified()
 				ok = err == nil && certified == 1

@@ -284,6 +284,8 @@ func sender(t *testing.T) (stream []byte, index uint64, entries []string) {
 
 // Each step of receiving and installing a snapshot is interrupted once. The next start must find the complete old or new state,
 // with the matching pointer.
+//
+//test:e2e
 func TestCrashWhileReceiving(t *testing.T) {
 	stream, index, sent := sender(t)
 	crashed, before, after := 0, 0, 0
@@ -329,6 +331,8 @@ func TestCrashWhileReceiving(t *testing.T) {
 }
 
 // The same for a crash during a start that completes an interrupted installation.
+//
+//test:e2e
 func TestCrashWhileFinishingASwap(t *testing.T) {
 	stream, index, sent := sender(t)
 	crashed := 0
@@ -358,6 +362,7 @@ func TestCrashWhileFinishingASwap(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestCrashWhilePersisting(t *testing.T) {
 	crashed := 0
 	for stop := 1; ; stop++ {
@@ -541,6 +546,8 @@ func ownSnapshotWhileReceiving(t *testing.T, onDisk bool) {
 }
 
 // A replication that belongs to an ended leadership opens a snapshot for a dead voter, while this node installs a received one.
+//
+//test:e2e
 func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 	stream, index, _ := sender(t)
 	l := newLab(t, t.TempDir(), "a", "b")
@@ -577,7 +584,7 @@ func TestASnapshotIsOpenedWhileAnotherIsPutInPlace(t *testing.T) {
 			t.Fatal(err)
 		}
 		<-opened
-	case <-time.After(30 * time.Second):
+	case <-time.After(check.Patience):
 		t.Fatal("Open and Restore wait for each other")
 	}
 }

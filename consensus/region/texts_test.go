@@ -55,7 +55,7 @@ func (c *realRegion) submitWith(n *realNode, agent *testfed.Sender, session, rea
 
 func (c *realRegion) commit(n *realNode, env *pci.Envelope, texts ...detached.Text) fsm.Receipt {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
 	defer cancel()
 	receipts, err := propose(ctx, n.current(), env.Canonical())
 	if err == nil && !receipts[0].Accepted() {
@@ -72,6 +72,8 @@ func (c *realRegion) commit(n *realNode, env *pci.Envelope, texts ...detached.Te
 
 // TestErasedTextsLeaveEveryDisk checks that no file of any voter has an erased text. Some voters were down at the time, and got
 // the log or a snapshot later. All ledgers must stay valid.
+//
+//test:e2e
 func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 	c := newReal(t)
 	agent, operator := c.fed.Agent("agent-1", time.Now().UnixMilli()), c.fed.Operator("a", time.Now().UnixMilli())
@@ -80,7 +82,7 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 	first := c.submitWith(l, agent, "s-secret", secret)
 	second := c.submitWith(l, agent, "s-kept", kept)
 	for _, n := range c.nodes {
-		check.Eventually(t, time.Minute, "every voter to have the text", func() bool { return len(filesWith(t, n.home, secret)) == 1 })
+		check.Eventually(t, check.Patience, "every voter to have the text", func() bool { return len(filesWith(t, n.home, secret)) == 1 })
 	}
 
 	away, behind := c.takeDown(l)
@@ -88,7 +90,7 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 	c.commit(l, operator.Sign("text.erase", map[string]any{"region": "a", "session": "s-secret"}, ""))
 	for _, n := range c.nodes {
 		if n != away {
-			check.Eventually(t, time.Minute, "the text to leave the disks", func() bool { return len(filesWith(t, n.home, secret)) == 0 })
+			check.Eventually(t, check.Patience, "the text to leave the disks", func() bool { return len(filesWith(t, n.home, secret)) == 0 })
 		}
 	}
 	if len(filesWith(t, away.home, secret)) == 0 {
@@ -100,7 +102,7 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 	if err := c.prepare(away).Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	check.Eventually(t, time.Minute, "the text to leave the disk that was away", func() bool { return len(filesWith(t, away.home, secret)) == 0 })
+	check.Eventually(t, check.Patience, "the text to leave the disk that was away", func() bool { return len(filesWith(t, away.home, secret)) == 0 })
 
 	// Sending the proof with its text again must not restore the text.
 	again := detached.Text{Salt: [32]byte{1}, Text: secret}
@@ -109,7 +111,7 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range c.nodes {
-		check.Eventually(t, time.Minute, "all to hold the same", func() bool { return n.current().Status().Entries == l.current().Status().Entries })
+		check.Eventually(t, check.Patience, "all to hold the same", func() bool { return n.current().Status().Entries == l.current().Status().Entries })
 		for entry, want := range map[int64]string{first.Index: "", second.Index: kept, third.Index: later} {
 			texts, err := n.current().Texts(entry)
 			if got := fmt.Sprint(texts); err != nil || (want == "") != (len(texts) == 0) || want != "" && texts[0].Text != want {

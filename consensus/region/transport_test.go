@@ -141,12 +141,13 @@ func (s *station) answer(t *testing.T, response any) any {
 		}
 		rpc.Respond(response, nil)
 		return rpc.Command
-	case <-time.After(10 * time.Second):
+	case <-time.After(check.Patience):
 		t.Error("no RPC came through")
 		return nil
 	}
 }
 
+//test:e2e
 func TestTransportKeepsPreVote(t *testing.T) {
 	var trans raft.Transport = newStations(t, 1)[0].trans
 	if _, ok := trans.(raft.WithPreVote); !ok {
@@ -157,6 +158,7 @@ func TestTransportKeepsPreVote(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestTransportCarriesEveryRPC(t *testing.T) {
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
@@ -221,6 +223,7 @@ func TestTransportCarriesEveryRPC(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
@@ -241,6 +244,7 @@ func TestHeartbeatsTakeTheOrdinaryWay(t *testing.T) {
 	<-done
 }
 
+//test:e2e
 func TestTransportRefuses(t *testing.T) {
 	s := newStations(t, 3)
 	a, b, other := s[0], s[1], s[2]
@@ -307,6 +311,7 @@ func (s *station) install(to *station, req raft.InstallSnapshotRequest) error {
 	return s.trans.InstallSnapshot(to.id, raft.ServerAddress(to.id), &req, &raft.InstallSnapshotResponse{}, bytes.NewReader(body))
 }
 
+//test:e2e
 func TestOnlyVotersMaySend(t *testing.T) {
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
@@ -333,17 +338,18 @@ func TestOnlyVotersMaySend(t *testing.T) {
 	// A stranger cannot open a stream.
 	stranger := newHost(t)
 	stranger.Peerstore().AddAddrs(b.host.ID(), b.host.Addrs(), time.Hour)
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
 	defer cancel()
 	stream, err := stranger.NewStream(ctx, b.host.ID(), p2p.ProtocolRaft)
 	if err == nil {
-		_ = stream.SetDeadline(time.Now().Add(10 * time.Second))
+		_ = stream.SetDeadline(time.Now().Add(check.Patience))
 		if _, err = stream.Read(make([]byte, 1)); err == nil {
 			t.Error("a stranger was answered")
 		}
 	}
 }
 
+//test:e2e
 func TestTransportClosesCleanly(t *testing.T) {
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
@@ -363,7 +369,7 @@ func TestTransportClosesCleanly(t *testing.T) {
 	if err := errors.Join(a.trans.Close(), b.trans.Close()); err != nil {
 		t.Fatal(err)
 	}
-	check.Eventually(t, 10*time.Second, "the goroutines to end", func() bool { return len(ours()) == 0 })
+	check.Eventually(t, check.Patience, "the goroutines to end", func() bool { return len(ours()) == 0 })
 	if err := a.trans.AppendEntries(b.id, raft.ServerAddress(b.id), &raft.AppendEntriesRequest{}, &raft.AppendEntriesResponse{}); !errors.Is(err, raft.ErrTransportShutdown) {
 		t.Errorf("after Close: %v", err)
 	}
@@ -381,6 +387,7 @@ func ours() []string {
 	return found
 }
 
+//test:e2e
 func TestKeepForgetsPeersThatLeft(t *testing.T) {
 	s := newStations(t, 2)
 	a, b := s[0], s[1]
@@ -445,6 +452,7 @@ func TestCommitIndexStaysBehindWhatWasCompared(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestBoundaryIsNeverSent(t *testing.T) {
 	req := &raft.AppendEntriesRequest{Entries: []*raft.Log{{Index: 3, Type: boundaryType}}}
 	s := newStations(t, 1)[0]

@@ -27,6 +27,8 @@ func TestWatchdog(t *testing.T) {
 }
 
 // TestWatchdogOfASuspendedProcess checks that the watchdog does not expire because the process was suspended for longer than the limit.
+//
+//test:e2e
 func TestWatchdogOfASuspendedProcess(t *testing.T) {
 	t.Parallel()
 	const limit, child = 2 * time.Second, "REGION_TEST_SUSPENDED"

@@ -21,67 +21,71 @@ import (
 func TestAdoptTravels(t *testing.T) {
 	for _, from := range []int{0, 1, 3} {
 		t.Run(fmt.Sprintf("node %d", from), func(t *testing.T) {
-			c := newCast(t, 3, 1, nil)
-			c.lead(0)
-			document := bytes.Repeat([]byte("d"), federation.DocumentBytesMax)
-			proof := c.Fed.Operator("a", startMillis).Sign(fsm.ActionFederationAdopt, c.Fed.Next(testfed.Stricter).Adopts(), "")
-			o, err := c.queues[from].Adopt(t.Context(), proof.Canonical(), document)
-			if err != nil || o.Reject != nil || o.Receipt.Digest != proof.Digest() {
-				t.Fatalf("outcome %+v, %v", o, err)
-			}
-			leader := c.regions[0]
-			if len(leader.documents) != 1 || !bytes.Equal(leader.documents[0], document) {
-				t.Fatalf("%d documents came to the leader", len(leader.documents))
-			}
-			theirs := c.agent.Sign(fsm.ActionFederationAdopt, c.Fed.Next(testfed.Stricter).Adopts(), "")
-			if o, err := c.queues[from].Adopt(t.Context(), theirs.Canonical(), document); err != nil || o.Reject != nil {
-				t.Fatalf("an agent's: %+v, %v", o, err)
-			}
-			if calls := leader.calls(); len(leader.documents) != 1 || len(calls) != 2 || calls[1][0].Digest() != theirs.Digest() {
-				t.Errorf("an agent's document was proposed: %d documents in %d calls", len(leader.documents), len(calls))
-			}
-			if o, err := c.queues[from].Adopt(t.Context(), forged(proof.Canonical()), document); err != nil || o.Reject == nil || o.Reject.Code != pci.RejectSignature {
-				t.Errorf("a forged one: %+v, %v", o, err)
-			}
-			for name, in := range c.queues {
-				if in.proofs != 0 {
-					t.Errorf("node %d holds %d", name, in.proofs)
+			synctest.Test(t, func(t *testing.T) {
+				c := newCast(t, 3, 1, nil)
+				c.lead(0)
+				document := bytes.Repeat([]byte("d"), federation.DocumentBytesMax)
+				proof := c.Fed.Operator("a", startMillis).Sign(fsm.ActionFederationAdopt, c.Fed.Next(testfed.Stricter).Adopts(), "")
+				o, err := c.queues[from].Adopt(t.Context(), proof.Canonical(), document)
+				if err != nil || o.Reject != nil || o.Receipt.Digest != proof.Digest() {
+					t.Fatalf("outcome %+v, %v", o, err)
 				}
-			}
+				leader := c.regions[0]
+				if len(leader.documents) != 1 || !bytes.Equal(leader.documents[0], document) {
+					t.Fatalf("%d documents came to the leader", len(leader.documents))
+				}
+				theirs := c.agent.Sign(fsm.ActionFederationAdopt, c.Fed.Next(testfed.Stricter).Adopts(), "")
+				if o, err := c.queues[from].Adopt(t.Context(), theirs.Canonical(), document); err != nil || o.Reject != nil {
+					t.Fatalf("an agent's: %+v, %v", o, err)
+				}
+				if calls := leader.calls(); len(leader.documents) != 1 || len(calls) != 2 || calls[1][0].Digest() != theirs.Digest() {
+					t.Errorf("an agent's document was proposed: %d documents in %d calls", len(leader.documents), len(calls))
+				}
+				if o, err := c.queues[from].Adopt(t.Context(), forged(proof.Canonical()), document); err != nil || o.Reject == nil || o.Reject.Code != pci.RejectSignature {
+					t.Errorf("a forged one: %+v, %v", o, err)
+				}
+				for name, in := range c.queues {
+					if in.proofs != 0 {
+						t.Errorf("node %d holds %d", name, in.proofs)
+					}
+				}
+			})
 		})
 	}
 }
 
 func TestAdoptLimits(t *testing.T) {
-	c := newCast(t, 3, 0, nil)
-	c.lead(0)
-	raw := c.proofs(2)
-	for _, from := range []int{0, 1} {
-		if _, err := c.queues[from].Adopt(t.Context(), raw[0], make([]byte, federation.DocumentBytesMax+1)); err == nil {
-			t.Error("a document of more than the limit was taken")
-		} else {
-			check.ErrorIs(t, err, ErrTooLarge)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCast(t, 3, 0, nil)
+		c.lead(0)
+		raw := c.proofs(2)
+		for _, from := range []int{0, 1} {
+			if _, err := c.queues[from].Adopt(t.Context(), raw[0], make([]byte, federation.DocumentBytesMax+1)); err == nil {
+				t.Error("a document of more than the limit was taken")
+			} else {
+				check.ErrorIs(t, err, ErrTooLarge)
+			}
 		}
-	}
-	for hops, request := range []submitRequest{
-		{Proofs: raw, Document: []byte("d")},
-		{Proofs: raw[:1], Document: make([]byte, federation.DocumentBytesMax+1)},
-		{Proofs: raw, Document: []byte("d"), Hops: 1},
-		{Document: []byte("d"), Hops: 1},
-	} {
-		var response submitResponse
-		if err := p2p.Call(t.Context(), c.Nodes[1].Host, c.Nodes[0].ID(), p2p.ProtocolSubmit, &request, &response); err != nil {
-			t.Fatal(err)
+		for hops, request := range []submitRequest{
+			{Proofs: raw, Document: []byte("d")},
+			{Proofs: raw[:1], Document: make([]byte, federation.DocumentBytesMax+1)},
+			{Proofs: raw, Document: []byte("d"), Hops: 1},
+			{Document: []byte("d"), Hops: 1},
+		} {
+			var response submitResponse
+			if err := p2p.Call(t.Context(), c.Nodes[1].Host, c.Nodes[0].ID(), p2p.ProtocolSubmit, &request, &response); err != nil {
+				t.Fatal(err)
+			}
+			if response.Failure == nil || response.Failure.Code != failTooLarge {
+				t.Errorf("request %d was answered %+v", hops, response)
+			}
 		}
-		if response.Failure == nil || response.Failure.Code != failTooLarge {
-			t.Errorf("request %d was answered %+v", hops, response)
+		// A request must have room for the largest document and proof.
+		b, err := p2p.Marshal(&submitRequest{Proofs: [][]byte{make([]byte, pci.EnvelopeBytesMax)}, Document: make([]byte, federation.DocumentBytesMax), Hops: 1, TimeoutMillis: 1 << 60})
+		if err != nil || len(b)+1 > submitRequestBytesMax {
+			t.Errorf("%d bytes, at most %d: %v", len(b), submitRequestBytesMax, err)
 		}
-	}
-	// A request must have room for the largest document and proof.
-	b, err := p2p.Marshal(&submitRequest{Proofs: [][]byte{make([]byte, pci.EnvelopeBytesMax)}, Document: make([]byte, federation.DocumentBytesMax), Hops: 1, TimeoutMillis: 1 << 60})
-	if err != nil || len(b)+1 > submitRequestBytesMax {
-		t.Errorf("%d bytes, at most %d: %v", len(b), submitRequestBytesMax, err)
-	}
+	})
 }
 
 // A proof with a document gets a call of its own.

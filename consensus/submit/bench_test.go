@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/testhosts"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -53,7 +54,7 @@ func BenchmarkSubmitSingles(b *testing.B) {
 func BenchmarkForwardSingles(b *testing.B) {
 	for _, from := range []int{0, 1} {
 		b.Run(fmt.Sprintf("node %d", from), func(b *testing.B) {
-			c := newCast(b, 3, 0, nil)
+			c := castOn(b, testhosts.New(b, 3, 0), nil)
 			c.lead(0)
 			raw := c.proofs(1)
 			b.SetParallelism(64)

@@ -10,11 +10,14 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/internal/check"
+	"github.com/bizra/bizra/internal/testhosts"
 )
 
 // A machine that is down does not even refuse a connection. Proofs must go to the next leader as soon as there is one.
+//
+//test:e2e
 func TestSubmitLeavesALeaderThatIsGone(t *testing.T) {
-	c := newCast(t, 3, 0, nil)
+	c := castOn(t, testhosts.New(t, 3, 0), nil)
 	silent, err := net.ListenPacket("udp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -30,9 +33,9 @@ func TestSubmitLeavesALeaderThatIsGone(t *testing.T) {
 	peers.AddAddr(gone.ID(), ma.StringCast("/ip4/127.0.0.1/udp/"+port+"/quic-v1"), peerstore.PermanentAddrTTL)
 	c.lead(2)
 	time.AfterFunc(200*time.Millisecond, func() { c.lead(1) })
-	watch := check.StartStopwatch(t)
-	if _, err := c.queues[0].Submit(t.Context(), c.proofs(1)); err != nil || watch.Elapsed() > 2*time.Second { // a dial takes 5 s to fail
-		t.Errorf("after %v: %v", watch.Elapsed(), err)
+	began := time.Now()
+	if _, err := c.queues[0].Submit(t.Context(), c.proofs(1)); err != nil || check.TooSlow(time.Since(began), 2*time.Second) { // a dial takes 5 s to fail
+		t.Errorf("after %v: %v", time.Since(began), err)
 	}
 	if len(c.regions[1].calls()) != 1 {
 		t.Error("the new leader was not asked")

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -15,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
+	"github.com/bizra/bizra/internal/testhosts"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -40,18 +42,16 @@ func openTo(t *testing.T, c *cast) *Queue {
 // client returns a new host that knows the leader's address.
 func (c *cast) client(t *testing.T, name string) host.Host {
 	t.Helper()
-	h, err := p2p.NewHost(p2p.Config{Key: testfed.Key(name)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = h.Close() })
+	h := c.NewHost(t, testfed.Key(name))
 	h.Peerstore().AddAddrs(c.Nodes[0].ID(), c.Nodes[0].Host.Addrs(), peerstore.PermanentAddrTTL)
 	return h
 }
 
 // Clients that open streams and send nothing must not block the region's own nodes.
+//
+//test:e2e
 func TestSilentClientsLeavePlacesForNodes(t *testing.T) {
-	c := newCast(t, 3, 1, nil)
+	c := castOn(t, testhosts.New(t, 3, 1), nil)
 	in := openTo(t, c)
 	for _, name := range []string{"s1", "s2", "s3", "s4"} {
 		h := c.client(t, name)
@@ -65,9 +65,9 @@ func TestSilentClientsLeavePlacesForNodes(t *testing.T) {
 			}
 		}
 	}
-	check.Eventually(t, 10*time.Second, "all silent streams to be served or turned away", func() bool { s := in.server.Stats(); return s.Open+int(s.Busy) >= 256 })
+	check.Eventually(t, check.Patience, "all silent streams to be served or turned away", func() bool { s := in.server.Stats(); return s.Open+int(s.Busy) >= 256 })
 	for i, who := range map[int]string{1: "a voter that does not lead", 3: "a member"} {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), check.Patience)
 		_, err := c.queues[i].Submit(ctx, c.proofs(1))
 		cancel()
 		if err != nil {
@@ -78,70 +78,74 @@ func TestSilentClientsLeavePlacesForNodes(t *testing.T) {
 
 // A client that sends too many bad signatures is also refused when it uses libp2p.
 func TestBadSignaturesByStreamAreBounded(t *testing.T) {
-	c := newCast(t, 3, 0, nil)
-	openTo(t, c)
-	h := c.client(t, "evil")
-	bad := c.proofs(badSignaturesBurst)
-	for i := range bad {
-		bad[i] = forged(bad[i])
-	}
-	for range 4 {
-		if _, err := submitTo(t.Context(), h, c.Nodes[0].ID(), bad); err != nil {
-			break
+	synctest.Test(t, func(t *testing.T) {
+		c := newCast(t, 3, 0, nil)
+		openTo(t, c)
+		h := c.client(t, "evil")
+		bad := c.proofs(badSignaturesBurst)
+		for i := range bad {
+			bad[i] = forged(bad[i])
 		}
-	}
-	if _, err := submitTo(t.Context(), h, c.Nodes[0].ID(), c.proofs(1)); err == nil {
-		t.Errorf("it is still heard after %d bad signatures", len(bad))
-	}
+		for range 4 {
+			if _, err := submitTo(t.Context(), h, c.Nodes[0].ID(), bad); err != nil {
+				break
+			}
+		}
+		if _, err := submitTo(t.Context(), h, c.Nodes[0].ID(), c.proofs(1)); err == nil {
+			t.Errorf("it is still heard after %d bad signatures", len(bad))
+		}
+	})
 }
 
 // TestAnActionOfAnyTextHurtsNobodyElse submits a long unknown action. The receipt repeats its beginning. If it were cut within
 // a character, the forwarding node could not decode the answer, and all proofs in the same call would lose their receipts.
 func TestAnActionOfAnyTextHurtsNobodyElse(t *testing.T) {
-	c := newCast(t, 1, 1, func(cfg *Config) { cfg.callsMax = 1 })
-	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var mu sync.Mutex
-	index := uint64(0)
-	apply := func(command []byte) ([]fsm.Receipt, error) {
-		mu.Lock()
-		defer mu.Unlock()
-		index++
-		results, err := m.Apply([]fsm.Command{{Index: index, Term: 1, Data: command}})
+	synctest.Test(t, func(t *testing.T) {
+		c := newCast(t, 1, 1, func(cfg *Config) { cfg.callsMax = 1 })
+		m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
 		if err != nil {
-			return nil, err
+			t.Fatal(err)
 		}
-		return results[0].Receipts, nil
-	}
-	if _, err := apply(fsm.EncodeGenesis(startMillis, c.Fed.Document.Canonical())); err != nil {
-		t.Fatal(err)
-	}
-	c.regions[0].apply = apply
-	c.regions[0].on(func(context.Context, int) error {
-		<-time.After(50 * time.Millisecond) // simulate Raft, so that other submissions wait for the next call
-		return nil
-	})
-	c.lead(0)
-	stranger := c.Fed.Agent("stranger", startMillis)
-	var all sync.WaitGroup
-	submit := func(raw []byte, name string, want pci.Code) {
-		all.Go(func() {
-			got, err := c.queues[1].Submit(t.Context(), [][]byte{raw})
+		var mu sync.Mutex
+		index := uint64(0)
+		apply := func(command []byte) ([]fsm.Receipt, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			index++
+			results, err := m.Apply([]fsm.Command{{Index: index, Term: 1, Data: command}})
 			if err != nil {
-				t.Errorf("%s: %v", name, err)
-			} else if got[0].Reject != nil || got[0].Receipt.Code != want {
-				t.Errorf("%s: %+v", name, got[0])
+				return nil, err
 			}
+			return results[0].Receipts, nil
+		}
+		if _, err := apply(fsm.EncodeGenesis(startMillis, c.Fed.Document.Canonical())); err != nil {
+			t.Fatal(err)
+		}
+		c.regions[0].apply = apply
+		c.regions[0].on(func(context.Context, int) error {
+			<-time.After(50 * time.Millisecond) // simulate Raft, so that other submissions wait for the next call
+			return nil
 		})
-	}
-	for range 4 {
-		submit(stranger.Sign(strings.Repeat("x", 63)+"é", map[string]any{}, "").Canonical(), "an unknown action", pci.RejectSchema)
-		agent := c.Fed.Agent("agent-1", startMillis)
-		submit(agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": "s"}, "").Canonical(), "another's proof", pci.Success)
-	}
-	all.Wait()
+		c.lead(0)
+		stranger := c.Fed.Agent("stranger", startMillis)
+		var all sync.WaitGroup
+		submit := func(raw []byte, name string, want pci.Code) {
+			all.Go(func() {
+				got, err := c.queues[1].Submit(t.Context(), [][]byte{raw})
+				if err != nil {
+					t.Errorf("%s: %v", name, err)
+				} else if got[0].Reject != nil || got[0].Receipt.Code != want {
+					t.Errorf("%s: %+v", name, got[0])
+				}
+			})
+		}
+		for range 4 {
+			submit(stranger.Sign(strings.Repeat("x", 63)+"é", map[string]any{}, "").Canonical(), "an unknown action", pci.RejectSchema)
+			agent := c.Fed.Agent("agent-1", startMillis)
+			submit(agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": "s"}, "").Canonical(), "another's proof", pci.Success)
+		}
+		all.Wait()
+	})
 }
 
 // submitTo submits proofs like a client that is not a node itself. The host must use the key of the agent.

@@ -186,9 +186,15 @@ func (n *counts) of(q *Queue) {
 	}
 }
 
+// newCast creates a region in memory. Call it in a synctest bubble.
 func newCast(t testing.TB, voters, members int, tune func(*Config)) *cast {
 	t.Helper()
-	c := &cast{Region: testhosts.New(t, voters, members)}
+	return castOn(t, testhosts.InMemory(t, voters, members), tune)
+}
+
+func castOn(t testing.TB, hosts *testhosts.Region, tune func(*Config)) *cast {
+	t.Helper()
+	c, voters := &cast{Region: hosts}, len(hosts.VoterIDs())
 	c.agent = c.Fed.Agent("agent-1", startMillis)
 	none := raft.ServerID("")
 	c.leader.Store(&none)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/consensus/region"
@@ -30,37 +31,41 @@ func (c *cast) withText(t *testing.T, text detached.Text) []byte {
 func TestTextsTravel(t *testing.T) {
 	for _, from := range []int{0, 1, 3} {
 		t.Run(fmt.Sprintf("node %d", from), func(t *testing.T) {
-			c := newCast(t, 3, 1, nil)
-			c.lead(0)
-			leader, text := c.regions[0], detached.Text{Text: "a good reason"}
-			leader.keep = func(call int) error {
-				if len(leader.proposed) != call {
-					t.Errorf("the texts came after %d log entries, want %d", len(leader.proposed), call)
+			synctest.Test(t, func(t *testing.T) {
+				c := newCast(t, 3, 1, nil)
+				c.lead(0)
+				leader, text := c.regions[0], detached.Text{Text: "a good reason"}
+				leader.keep = func(call int) error {
+					if len(leader.proposed) != call {
+						t.Errorf("the texts came after %d log entries, want %d", len(leader.proposed), call)
+					}
+					if call == 1 {
+						return region.ErrNotCommitted
+					}
+					return nil
 				}
-				if call == 1 {
-					return region.ErrNotCommitted
+				raw := [][]byte{c.withText(t, text), c.proofs(1)[0], bytes.Replace(c.withText(t, text), []byte("a good"), []byte("a best"), 1)}
+				outcomes, err := c.queues[from].Submit(t.Context(), raw)
+				if err != nil || outcomes[0].Reject != nil || outcomes[1].Reject != nil || outcomes[2].Reject == nil || outcomes[2].Reject.Code != pci.RejectSchema {
+					t.Fatalf("%+v, %v", outcomes, err)
 				}
-				return nil
-			}
-			raw := [][]byte{c.withText(t, text), c.proofs(1)[0], bytes.Replace(c.withText(t, text), []byte("a good"), []byte("a best"), 1)}
-			outcomes, err := c.queues[from].Submit(t.Context(), raw)
-			if err != nil || outcomes[0].Reject != nil || outcomes[1].Reject != nil || outcomes[2].Reject == nil || outcomes[2].Reject.Code != pci.RejectSchema {
-				t.Fatalf("%+v, %v", outcomes, err)
-			}
-			if !slices.Equal(leader.texts, []detached.Text{text}) {
-				t.Errorf("the region keeps %v", leader.texts)
-			}
+				if !slices.Equal(leader.texts, []detached.Text{text}) {
+					t.Errorf("the region keeps %v", leader.texts)
+				}
+			})
 		})
 	}
 }
 
 // TestTextsThatAreNotStored checks that the error is not region.ErrNotCommitted if a proof was committed but its text was not stored.
 func TestTextsThatAreNotStored(t *testing.T) {
-	c := newCast(t, 1, 0, func(cfg *Config) { cfg.patience = 150 * time.Millisecond })
-	c.lead(0)
-	c.regions[0].keep = func(int) error { return region.ErrNotCommitted }
-	_, err := c.queues[0].Submit(t.Context(), [][]byte{c.withText(t, detached.Text{Text: "a good reason"})})
-	if !errors.Is(err, region.ErrUnknownOutcome) || errors.Is(err, region.ErrNotCommitted) {
-		t.Errorf("%v, want an unknown outcome", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := newCast(t, 1, 0, func(cfg *Config) { cfg.patience = 150 * time.Millisecond })
+		c.lead(0)
+		c.regions[0].keep = func(int) error { return region.ErrNotCommitted }
+		_, err := c.queues[0].Submit(t.Context(), [][]byte{c.withText(t, detached.Text{Text: "a good reason"})})
+		if !errors.Is(err, region.ErrUnknownOutcome) || errors.Is(err, region.ErrNotCommitted) {
+			t.Errorf("%v, want an unknown outcome", err)
+		}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/bizra/bizra/internal/trace"
 )
@@ -11,57 +12,59 @@ import (
 // TestTracesOfManySubmissions checks that each step belongs to its own trace, although submissions share calls and log entries.
 // Half of them are traced.
 func TestTracesOfManySubmissions(t *testing.T) {
-	const submissions = 64
-	var recorders []*trace.Recorder
-	c := newCast(t, 3, 0, func(cfg *Config) {
-		cfg.Traces = new(trace.Recorder)
-		recorders = append(recorders, cfg.Traces)
-	})
-	c.lead(0)
-	parents := map[[16]byte]trace.Context{}
-	var all sync.WaitGroup
-	for i := range submissions {
-		ctx, raw := t.Context(), c.proofs(1+i%3)
-		if i%2 == 0 {
-			parent := trace.Parse(fmt.Sprintf("00-%032x-%016x-01", i+1, i+1))
-			parents[parent.Trace] = parent
-			ctx = trace.With(ctx, parent)
-		}
-		if i%5 == 0 {
-			raw[0] = forged(raw[0]) // a submission's trace belongs to its first proof, which now gets no entry
-		}
-		all.Go(func() {
-			if _, err := c.queues[1].Submit(ctx, raw); err != nil {
-				t.Error(err)
-			}
+	synctest.Test(t, func(t *testing.T) {
+		const submissions = 64
+		var recorders []*trace.Recorder
+		c := newCast(t, 3, 0, func(cfg *Config) {
+			cfg.Traces = new(trace.Recorder)
+			recorders = append(recorders, cfg.Traces)
 		})
-	}
-	all.Wait()
-	forwards := map[[16]byte]*trace.Span{}
-	for _, s := range recorders[1].Take(1000) {
-		parent, traced := parents[s.Trace]
-		if s.Name != "forward" || !traced || s.Parent != parent.Span || forwards[s.Trace] != nil {
-			t.Errorf("the node that was asked records %+v", s)
+		c.lead(0)
+		parents := map[[16]byte]trace.Context{}
+		var all sync.WaitGroup
+		for i := range submissions {
+			ctx, raw := t.Context(), c.proofs(1+i%3)
+			if i%2 == 0 {
+				parent := trace.Parse(fmt.Sprintf("00-%032x-%016x-01", i+1, i+1))
+				parents[parent.Trace] = parent
+				ctx = trace.With(ctx, parent)
+			}
+			if i%5 == 0 {
+				raw[0] = forged(raw[0]) // a submission's trace belongs to its first proof, which now gets no entry
+			}
+			all.Go(func() {
+				if _, err := c.queues[1].Submit(ctx, raw); err != nil {
+					t.Error(err)
+				}
+			})
 		}
-		forwards[s.Trace] = s
-	}
-	if len(forwards) != submissions/2 {
-		t.Errorf("%d traces were forwarded, want %d", len(forwards), submissions/2)
-	}
-	steps := map[[16]byte]string{}
-	for _, s := range recorders[0].Take(1000) {
-		if f := forwards[s.Trace]; f == nil || s.Parent != f.Span || s.End.Before(s.Begin) {
-			t.Errorf("the leader records %+v", s)
+		all.Wait()
+		forwards := map[[16]byte]*trace.Span{}
+		for _, s := range recorders[1].Take(1000) {
+			parent, traced := parents[s.Trace]
+			if s.Name != "forward" || !traced || s.Parent != parent.Span || forwards[s.Trace] != nil {
+				t.Errorf("the node that was asked records %+v", s)
+			}
+			forwards[s.Trace] = s
 		}
-		steps[s.Trace] += s.Name + ", "
-	}
-	for id, parent := range parents {
-		want := "verify, wait for a log entry, commit, apply, "
-		if (parent.Span[7]-1)%5 == 0 {
-			want = ""
+		if len(forwards) != submissions/2 {
+			t.Errorf("%d traces were forwarded, want %d", len(forwards), submissions/2)
 		}
-		if steps[id] != want {
-			t.Errorf("the steps of %v are %q, want %q", parent, steps[id], want)
+		steps := map[[16]byte]string{}
+		for _, s := range recorders[0].Take(1000) {
+			if f := forwards[s.Trace]; f == nil || s.Parent != f.Span || s.End.Before(s.Begin) {
+				t.Errorf("the leader records %+v", s)
+			}
+			steps[s.Trace] += s.Name + ", "
 		}
-	}
+		for id, parent := range parents {
+			want := "verify, wait for a log entry, commit, apply, "
+			if (parent.Span[7]-1)%5 == 0 {
+				want = ""
+			}
+			if steps[id] != want {
+				t.Errorf("the steps of %v are %q, want %q", parent, steps[id], want)
+			}
+		}
+	})
 }

@@ -14,11 +14,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"filippo.io/torchwood"
 	"golang.org/x/crypto/ssh/agent"
 
+	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/internal/testregion"
@@ -27,6 +27,8 @@ import (
 // TestLitewitnessCosigns: torchwood's litewitness, an independent witness, cosigns a region's certificates while the ledger grows.
 //
 // testdata/litewitness.db is its database with one log in it: origin test/a, no entries yet, the log key of testfed.
+//
+//test:all
 func TestLitewitnessCosigns(t *testing.T) {
 	dir, err := os.MkdirTemp("", "litewitness") //nolint:usetesting // a socket's path must be short
 	if err != nil {
@@ -78,7 +80,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), check.Patience)
 	defer cancel()
 	for i := range 3 {
 		r.Session(fmt.Sprint("alice", i), fmt.Sprint("s", i))

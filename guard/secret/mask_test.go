@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/check"
 )
 
 // TestMask checks that hunter2 is hidden, which is a password only because of its position, and that the other text stays readable.
@@ -92,7 +93,7 @@ func TestMaskLinear(t *testing.T) {
 		text := strings.Repeat(piece, 1<<20/len(piece))
 		begin := time.Now()
 		secret.Mask(text)
-		if took := time.Since(begin); took > 20*time.Second {
+		if took := time.Since(begin); check.TooSlow(took, 20*time.Second) {
 			t.Errorf("%q: a megabyte took %v", piece, took)
 		} else {
 			t.Logf("%q: %v", piece, took)

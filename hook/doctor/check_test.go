@@ -91,7 +91,8 @@ func actAsCLI() error {
 	return err
 }
 
-func TestCheck(t *testing.T) {
+//test:e2e
+func TestCheckOfACLI(t *testing.T) {
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/internal/check"
 )
@@ -40,12 +39,13 @@ func serving(t *testing.T, judge Judge) (home string) {
 func answered(t *testing.T, home string, c Caller, event []byte) (a *Answer) {
 	t.Helper()
 	var err error
-	if !check.Within(time.Minute, func() bool { a, err = Ask(home, c, event); return err == nil }) {
+	if !check.Within(check.Patience, func() bool { a, err = Ask(home, c, event); return err == nil }) {
 		t.Fatalf("an event of %d bytes is not answered: %v", len(event), err)
 	}
 	return a
 }
 
+//test:e2e
 func TestAsk(t *testing.T) {
 	caller := Caller{CLI: "claude", Parent: 7, Attended: true}
 	home := serving(t, func(_ context.Context, c Caller, event []byte) Answer {
@@ -85,6 +85,8 @@ func TestAsk(t *testing.T) {
 }
 
 // TestAskWithoutAnswer asks services that do not answer. The hook must notice soon, so that it can judge by itself.
+//
+//test:e2e
 func TestAskWithoutAnswer(t *testing.T) {
 	home := t.TempDir()
 	if _, err := Ask(home, Caller{}, []byte("x")); err == nil {

@@ -168,6 +168,8 @@ func readAcked(out io.Reader) (list []Acked, err error) {
 }
 
 // TestCheckFindsALoss checks that Check accepts the proofs that a node acknowledged, and rejects others.
+//
+//test:e2e
 func TestCheckFindsALoss(t *testing.T) {
 	home := filepath.Join(t.TempDir(), "home")
 	if err := Prepare(home); err != nil {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/proc"
 )
 
@@ -40,11 +41,12 @@ func start(t *testing.T, script string) *proc.Node {
 
 func soon(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), check.Patience)
 	t.Cleanup(cancel)
 	return ctx
 }
 
+//test:e2e
 func TestNodeIsStartedAndStopped(t *testing.T) {
 	n := start(t, "trap 'echo bye >&2; exit 0' TERM\necho \"$@\" >&2\n"+ready+forever)
 	r, err := n.Ready(soon(t))
@@ -66,6 +68,7 @@ func TestNodeIsStartedAndStopped(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestNodeIsKilledAndPaused(t *testing.T) {
 	n := start(t, ready+"while :; do echo tick >&2; sleep 0.02; done\n")
 	if _, err := n.Ready(soon(t)); err != nil {
@@ -79,6 +82,7 @@ func TestNodeIsKilledAndPaused(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestNodeFails(t *testing.T) {
 	cases := map[string]struct {
 		script string

@@ -1,4 +1,5 @@
-// Package testhosts runs the nodes of one region on real libp2p hosts on loopback, to test the protocols between them.
+// Package testhosts gives the nodes of one region hosts, to test the protocols between them: real libp2p hosts on loopback, or hosts in
+// memory for tests in virtual time.
 package testhosts
 
 import (
@@ -7,6 +8,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/host"
@@ -16,12 +18,15 @@ import (
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sim/memnet"
 )
 
 // Region is region "a" of a federation of one region.
 type Region struct {
 	Fed   *testfed.Federation
 	Nodes []*Node // voters first, then members
+
+	newHost func(*pci.PrivateKey) (host.Host, error)
 }
 
 // Node is one node.
@@ -36,20 +41,39 @@ type Node struct {
 // New creates voters that the document lists, and members that are non-voters in Raft. All know each other's addresses.
 func New(t testing.TB, voters, members int) *Region {
 	t.Helper()
-	r := &Region{Fed: testfed.New(1, max(voters, 1), testfed.Open)}
+	return newRegion(t, voters, members, func(key *pci.PrivateKey) (host.Host, error) {
+		return p2p.NewHost(p2p.Config{Key: key, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+	})
+}
+
+// InMemory is like New, but uses no sockets. Call it in a synctest bubble.
+func InMemory(t testing.TB, voters, members int) *Region {
+	t.Helper()
+	network := memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return time.Millisecond }})
+	return newRegion(t, voters, members, func(key *pci.PrivateKey) (host.Host, error) { return network.NewHost(p2p.HostKey(key)) })
+}
+
+// NewHost adds a host to the region's network, until the test ends.
+func (r *Region) NewHost(t testing.TB, key *pci.PrivateKey) host.Host {
+	t.Helper()
+	h, err := r.newHost(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = h.Close() })
+	return h
+}
+
+func newRegion(t testing.TB, voters, members int, newHost func(*pci.PrivateKey) (host.Host, error)) *Region {
+	t.Helper()
+	r := &Region{Fed: testfed.New(1, max(voters, 1), testfed.Open), newHost: newHost}
 	keys := r.Fed.Nodes["a"][:voters]
 	for i := range members {
 		keys = append(keys, testfed.Key(fmt.Sprintf("member-%d", i)))
 	}
 	var ids []peer.ID
 	for _, key := range keys {
-		n := &Node{Key: key}
-		h, err := p2p.NewHost(p2p.Config{Key: key, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = h.Close() })
-		n.Host = h
+		n := &Node{Key: key, Host: r.NewHost(t, key)}
 		n.Access = p2p.NewAccess(p2p.AccessConfig{Region: "a", Raft: n.RaftPeers})
 		if err := n.Access.SetDocument(r.Fed.Document); err != nil {
 			t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 )
 
 // TestSystemctl runs the manager with a fake systemctl that records its arguments, because not every machine has systemd. `make systemd` uses a real one.
+//
+//test:e2e
 func TestSystemctl(t *testing.T) {
 	bin := t.TempDir()
 	calls := filepath.Join(bin, "calls")

@@ -101,6 +101,7 @@ func await(t *testing.T, s Service, before int) int {
 	return 0
 }
 
+//test:e2e
 func TestBackground(t *testing.T) {
 	s := testService(t)
 	m := &backgroundManager{s}
@@ -138,6 +139,8 @@ func TestBackground(t *testing.T) {
 }
 
 // TestLaunchd runs the manager with a fake launchctl that records its arguments, because only macOS has the real one.
+//
+//test:e2e
 func TestLaunchd(t *testing.T) {
 	bin := t.TempDir()
 	calls := filepath.Join(bin, "calls")

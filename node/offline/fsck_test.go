@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
@@ -19,13 +18,15 @@ import (
 )
 
 // TestFsckChangesNothing: operators often run fsck as root. The node could not read files that root creates in its home.
+//
+//test:e2e
 func TestFsckChangesNothing(t *testing.T) {
 	dir := testfed.New(1, 1).Home(t, "a", 0)
 	n, err := node.Start(t.Context(), node.Config{Home: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !check.Within(time.Minute, func() bool { return n.NotReady() == "" }) {
+	if !check.Within(check.Patience, func() bool { return n.NotReady() == "" }) {
 		t.Errorf("not ready: %s", n.NotReady())
 	}
 	if err := n.Close(); err != nil {

@@ -65,6 +65,7 @@ func TestConformsInMemory(t *testing.T) {
 	storetest.Run(t, backend(fs, "/stores"))
 }
 
+//test:e2e
 func TestOnRealDisk(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "home", "state")
 	opts := pebblestore.Options{Logger: quiet()}
