@@ -37,6 +37,8 @@ func TestOpenMembershipNeedsLoopback(t *testing.T) {
 
 // TestARestartedNodeKnowsItsMembers: the address book is read before the ledger is open. Members that restart while no voter runs
 // find each other only through it.
+//
+//test:e2e
 func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 	dir, fed := newHome(t)
 	voter := startNode(t, dir)
@@ -44,7 +46,7 @@ func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 	token, digest, joined := testfed.Key("token"), fed.Document.Digest(), t.TempDir()
 	invite := fed.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionMemberInvite, map[string]any{"region": "a",
 		"token": fmt.Sprintf("%x", token.Public()), "digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(time.Hour).UnixMilli()}, "")
-	check.Eventually(t, time.Minute, "the region takes the token", func() bool {
+	check.Eventually(t, check.Patience, "the region takes the token", func() bool {
 		_, err := voter.Submit(t.Context(), [][]byte{invite.Canonical()})
 		return err == nil
 	})
@@ -57,5 +59,5 @@ func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 	closeNode(t, voter)
 	voter = startNode(t, dir)
 	defer closeNode(t, voter)
-	check.Eventually(t, time.Minute, "the voter knows the member", func() bool { return voter.access.Role(member.host.ID()) == p2p.Member })
+	check.Eventually(t, check.Patience, "the voter knows the member", func() bool { return voter.access.Role(member.host.ID()) == p2p.Member })
 }

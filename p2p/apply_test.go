@@ -55,6 +55,7 @@ func TestApplicationsAreLimited(t *testing.T) {
 	}
 }
 
+//test:e2e
 func TestApplyChecksTheAnswer(t *testing.T) {
 	fed, key := testfed.New(2, 1), testfed.Key("member")
 	forged := func(i *Invitation) { i.Federation = "other" }
@@ -77,6 +78,8 @@ func TestApplyChecksTheAnswer(t *testing.T) {
 }
 
 // With open registration, a new member is a client until its invitation arrives. Its first streams must wait for that too.
+//
+//test:e2e
 func TestAClientIsWaitedFor(t *testing.T) {
 	fed, key := testfed.New(1, 1), testfed.Key("member")
 	voter, member := newHost(t, fed.Nodes["a"][0]), newHost(t, key)

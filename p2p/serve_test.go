@@ -384,12 +384,16 @@ func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
 }
 
 // Where registration is open, a member counts as a client until its invitation has arrived.
+//
+//test:e2e
 func TestAClientsStreamWaitsForItsAdmission(t *testing.T) {
 	p := newPair(t, "member", onTCP)
 	access := newAccessWith(t, AccessConfig{Region: "a", Client: func(peer.ID) bool { return true }}, p.fed.Document)
 	closing(t, Serve(p.server, access, ProtocolGossip, Limits{AdmitWithin: time.Hour}, sameAgain))
 	done := make(chan error, 1)
-	go func() { done <- Call(t.Context(), p.client, p.server.ID(), ProtocolGossip, &echo{"heartbeat"}, &echo{}) }()
+	go func() {
+		done <- Call(t.Context(), p.client, p.server.ID(), ProtocolGossip, &echo{"heartbeat"}, &echo{})
+	}()
 	check.Eventually(t, patience, "the stream waits or has ended", func() bool {
 		access.mu.Lock()
 		defer access.mu.Unlock()

@@ -12,6 +12,9 @@ import (
 
 // TestScenarios runs the small size of every built-in scenario. Each fault must take effect. The run must find what the
 // scenario expects, and nothing else.
+// It runs in virtual time, but needs more processor time than any package of `make test`.
+//
+//test:e2e
 func TestScenarios(t *testing.T) {
 	for _, name := range ScenarioNames() {
 		t.Run(name, func(t *testing.T) {
