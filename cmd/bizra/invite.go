@@ -69,8 +69,8 @@ func runInvite(cmd *cobra.Command, _ []string) error {
 		}
 		expires := time.UnixMilli(inv.ExpiresMillis).UTC().Format(time.RFC3339)
 		result := map[string]string{"home": out, "name": name, "region": inv.Region, "node_key": inv.Node.String(), "expires": expires}
-		return showf(cmd, result, "%s: a member of region %s until %s\n\nStart it:         bizra node --home %s --join MULTIADDR-OF-ANY-NODE\nMake it a voter:  bizra voter add %s --node-key %v --operator-key FILE\n",
-			out, inv.Region, expires, words.Shell(out), name, p2p.PeerID(inv.Node))
+		return showf(cmd, result, "%s: a member of region %s until %s\n\nStart it:         bizra node --home %s --join %s\nMake it a voter:  bizra voter add %s --node-key %v --operator-key %s\n",
+			out, inv.Region, expires, words.Shell(out), voterAddress(d, inv.Region), name, p2p.PeerID(inv.Node), words.Shell(textFlag(cmd, "operator-key")))
 	}
 	key, err := nodeKeyFlag(cmd)
 	if err != nil {

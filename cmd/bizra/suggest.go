@@ -82,7 +82,7 @@ func commandsNamed(c *cobra.Command, name string) (paths []string) {
 func lookalikes() map[string]string {
 	return map[string]string{ //nolint:gosec // names of commands, not tokens
 		"join":               "To run a node in a peer network, use `bizra node --join MULTIADDR`.",
-		"node":               "To only send the records of this machine's agents to a region, without running a node, use `bizra join MULTIADDR`.",
+		"node":               "`bizra node --join MULTIADDR` runs a peer. To only send your agents' records to a region, use `bizra join MULTIADDR`.",
 		"open":               "To check a text against a digest in a proof, use `bizra hook open`.",
 		"hook open":          "To see the pages in a browser, use `bizra open`.",
 		"approve":            "To approve a federation document as an operator, use `bizra federation approve`.",
