@@ -244,14 +244,14 @@ func TestLibrariesStayLight(t *testing.T) {
 	expect(t, forbiddenImports(t, root, "./pure", "example.test/house/heavy"), "./pure imports example.test/house/heavy/disk")
 }
 
-// missingTests finds tests that a document names and no test file declares.
+// missingTests finds tests and benchmarks that a document names and no test file declares.
 func missingTests(t *testing.T, root, document string) (findings []string) {
-	declared := ""
+	var declared strings.Builder
 	for _, path := range files(t, root, `_test\.go$`) {
-		declared += read(t, root, path)
+		declared.WriteString(read(t, root, path))
 	}
-	for _, name := range regexp.MustCompile("`(Test\\w+)`").FindAllStringSubmatch(read(t, root, document), -1) {
-		if !strings.Contains(declared, "\nfunc "+name[1]+"(") {
+	for _, name := range regexp.MustCompile("`((?:Test|Benchmark)\\w+)`").FindAllStringSubmatch(read(t, root, document), -1) {
+		if !strings.Contains(declared.String(), "\nfunc "+name[1]+"(") {
 			findings = append(findings, fmt.Sprintf("%s names %s, which no test file declares", document, name[1]))
 		}
 	}
