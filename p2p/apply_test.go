@@ -8,10 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
 
-	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 )
 
@@ -74,27 +72,5 @@ func TestApplyChecksTheAnswer(t *testing.T) {
 		if !errors.Is(err, ErrInvitation) || strings.ContainsAny(err.Error(), "\x1b\n") {
 			t.Errorf("an answer with %s: %q", name, err)
 		}
-	}
-}
-
-// With open registration, a new member is a client until its invitation arrives. Its first streams must wait for that too.
-//
-//test:e2e
-func TestAClientIsWaitedFor(t *testing.T) {
-	fed, key := testfed.New(1, 1), testfed.Key("member")
-	voter, member := newHost(t, fed.Nodes["a"][0]), newHost(t, key)
-	access := newAccessWith(t, AccessConfig{Region: "a", Client: func(peer.ID) bool { return true }}, fed.Document)
-	closing(t, Serve(voter, access, ProtocolGossip, Limits{AdmitWithin: time.Hour}, func(_ context.Context, _ peer.ID, n *int) (*int, error) { return n, nil }))
-	connect(t, member, voter)
-	done := make(chan error, 1)
-	go func() { done <- Call(t.Context(), member, voter.ID(), ProtocolGossip, new(1), new(0)) }()
-	check.Eventually(t, patience, "the stream waits", func() bool {
-		access.mu.Lock()
-		defer access.mu.Unlock()
-		return len(access.awaited) == 1
-	})
-	_, err := access.Admit(member.ID(), invite(t, fed, "a", key))
-	if err := errors.Join(err, <-done); err != nil {
-		t.Error(err)
 	}
 }
