@@ -57,12 +57,17 @@ help: ## List the targets
 .PHONY: build
 build: ## Build the programs into bin/
 	@mkdir -p bin
-	$(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/...
+	@GO='$(GO)' tools/compile.sh -ldflags '$(LDFLAGS)' -o bin/ ./cmd/...
+
+.PHONY: install uninstall
+install: build ## Put all programs on the PATH (BINDIR=FOLDER chooses where)
+	@tools/install.sh install '$(BINDIR)'
+
+uninstall: ## Remove what `make install` installed
+	@tools/install.sh uninstall '$(BINDIR)'
 
 .PHONY: up
-up: ## Put the agent CLIs of this user under governance: build bizra, then run `bizra up` (UP_FLAGS=--observe denies nothing)
-	@mkdir -p bin
-	$(GO) build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/bizra ./cmd/bizra-hook ./cmd/bizra-judge
+up: build ## Guard the agent CLIs of this user: build bizra, then run `bizra up` (UP_FLAGS=--observe denies nothing)
 	@bin/bizra up $(UP_FLAGS)
 
 .PHONY: test
@@ -248,8 +253,8 @@ release-check: ## Build everything that a release publishes, into dist/: archive
 	$(GORELEASER) release --snapshot --clean --skip='$(SKIP)'
 
 .PHONY: demo
-demo: ## A federation of 12 processes: submit, kill a leader, lose nothing, attest, catch a region that lies, verify offline
-	@echo "Building; the first time, this takes some minutes."
+demo: build ## A federation of 12 processes: submit, kill a leader, lose nothing, attest, catch a region that lies, verify offline
+	@echo "Preparing the demo."
 	@$(GO) test -vet off -c -o bin/e2e.test ./e2e
 	@cd e2e && ../bin/e2e.test -test.run '^TestDemo$$' -test.timeout 5m -narrate $(DEMO_FLAGS)
 
