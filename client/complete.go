@@ -31,6 +31,9 @@ type Sender struct {
 	Texts      string  // how free text is sent: [TextsBeside], [TextsNone] or [TextsPlain]; default: TextsBeside
 }
 
+// ID returns the sender's agent_id.
+func (s Sender) ID() string { return cmp.Or(s.AgentID, fmt.Sprintf("agent-%.8x", s.Key.Public())) }
+
 // Context has the facts about a region that a signer needs. A payload may leave them out.
 type Context struct {
 	PolicyHash string
@@ -102,7 +105,7 @@ func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := pci.Draft{AgentType: cmp.Or(s.AgentType, pci.AgentPAT), AgentID: cmp.Or(s.AgentID, fmt.Sprintf("agent-%.8x", s.Key.Public())),
+	d := pci.Draft{AgentType: cmp.Or(s.AgentType, pci.AgentPAT), AgentID: s.ID(),
 		Action: p.Action, Data: p.Data, PolicyHash: *cmp.Or(p.PolicyHash, &c.PolicyHash), StateHash: *cmp.Or(p.StateHash, &c.StateHash),
 		IhsanScore: cmp.Or(s.IhsanScore, IhsanScoreDefault), SNRScore: cmp.Or(s.SNRScore, SNRScoreDefault), Urgency: s.Urgency}
 	if _, has := p.Data.Get("region"); !has && !p.Builds() && c.Region != "" {
@@ -151,7 +154,7 @@ func (c *Client) Tip(ctx context.Context, id string) (string, error) {
 	}
 	s, err := c.Session(ctx, id)
 	if errors.Is(err, ErrNotFound) {
-		return "", fmt.Errorf("the region has no session %q: open it first, with the action session.open: %w", id, err)
+		return "", fmt.Errorf("the region has no session %q: open it first, with `bizra session open` or the action session.open (%w)", id, ErrNotFound)
 	}
 	if err != nil {
 		return "", err

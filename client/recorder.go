@@ -32,6 +32,65 @@ type Action struct {
 	// Effects are what the action changes or reads. If they are nil and Input has a member command, they are derived from it as from a
 	// shell command in the working directory. An action of type read needs none.
 	Effects []effect.Effect
+
+	Task     string // chooses the tier of the budget, such as analyze; default: transform
+	Tokens   int64  // to charge to the budget
+	Resource string // compute resource that the action needs a licence for, such as gpu
+	Units    int64  // of that resource
+}
+
+// Transition returns the payload that takes a session to a state with this action. The state of a running action is computing.
+func (a Action) Transition(id string, to session.State) (*Payload, error) {
+	return transition(id, to, a.data())
+}
+
+func (a Action) data() map[string]any {
+	data := map[string]any{"operation": a.Operation, "operation_type": a.Type, "intent": a.Operation, "input": a.Input,
+		"meta": map[string]any{"description": a.Description}}
+	if a.Effects != nil {
+		data["effects"] = membersOf(effect.Normalise(a.Effects))
+	}
+	if a.Task != "" {
+		data["task"] = a.Task
+	}
+	if a.Tokens != 0 {
+		data["use"] = map[string]any{"tokens": a.Tokens}
+	}
+	if a.Resource != "" {
+		data["resource"] = map[string]any{"type": a.Resource, "quantity": a.Units}
+	}
+	return data
+}
+
+// Move returns the action of a transition that only leads a session from one action to the next.
+func Move() Action {
+	return ownAction("move_session", "Leads the session from one action to the next.")
+}
+
+func ownAction(operation, description string) Action {
+	return Action{Operation: operation, Type: "session", Input: map[string]any{}, Description: description}
+}
+
+// Opening returns the payload that opens a session.
+func Opening(id string) (*Payload, error) {
+	return payloadOf("session.open", map[string]any{"session": id})
+}
+
+func transition(id string, to session.State, data map[string]any) (*Payload, error) {
+	data["session"], data["to"] = id, to.String()
+	return payloadOf("session.transition", data)
+}
+
+func payloadOf(action string, data map[string]any) (*Payload, error) {
+	text, err := json.Marshal(data) // Input may have any type
+	p := &Payload{Action: action}
+	if err == nil {
+		p.Data, err = pci.Parse(text, pci.Limits{})
+	}
+	if err != nil {
+		return nil, fmt.Errorf("write the data of a proof: %w", err)
+	}
+	return p, nil
 }
 
 // A Recorder records the work of one agent in one session. The region judges each action before it runs, and gets its result afterwards.
@@ -64,7 +123,11 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 	if !errors.Is(err, ErrNotFound) {
 		return nil, err
 	}
-	receipt, err := r.submit(ctx, "session.open", map[string]any{"session": id}, TextsPlain)
+	p, err := Opening(id)
+	if err != nil {
+		return nil, err
+	}
+	receipt, err := r.submit(ctx, p, TextsPlain)
 	if err == nil {
 		err = receipt.Err()
 	}
@@ -84,12 +147,7 @@ func (r *Recorder) Do(ctx context.Context, a Action, run func(context.Context) e
 	if err := r.ready(ctx); err != nil {
 		return nil, fmt.Errorf("record %q: %w", a.Operation, err)
 	}
-	data := map[string]any{"operation": a.Operation, "operation_type": a.Type, "intent": a.Operation, "input": a.Input,
-		"meta": map[string]any{"description": a.Description}}
-	if a.Effects != nil {
-		data["effects"] = membersOf(effect.Normalise(a.Effects))
-	}
-	receipt, err := r.step(ctx, session.Computing, data, r.signer.Texts)
+	receipt, err := r.step(ctx, session.Computing, a.data(), r.signer.Texts)
 	if err != nil {
 		return nil, fmt.Errorf("ask whether %q may run: %w", a.Operation, err)
 	}
@@ -112,7 +170,7 @@ func (r *Recorder) Do(ctx context.Context, a Action, run func(context.Context) e
 
 // result records the end of an action. failure is "" for a success, otherwise the reason.
 func (r *Recorder) result(ctx context.Context, failure string, took time.Duration) error {
-	data := ownData("record_result", "Records what came of the action.")
+	data := ownAction("record_result", "Records what came of the action.").data()
 	data["input"] = map[string]any{"took_ms": took.Milliseconds()}
 	if failure != "" {
 		data["observation"], data["reason"] = observedFailure, failure
@@ -129,7 +187,7 @@ func (r *Recorder) Close(ctx context.Context) error {
 	if err := r.ready(ctx); err != nil {
 		return fmt.Errorf("end session %s: %w", r.id, err)
 	}
-	if err := r.ownStep(ctx, session.Terminated, ownData("close_session", "Ends the session.")); err != nil {
+	if err := r.ownStep(ctx, session.Terminated, ownAction("close_session", "Ends the session.").data()); err != nil {
 		return fmt.Errorf("end session %s: %w", r.id, err)
 	}
 	return nil
@@ -152,17 +210,11 @@ func (r *Recorder) ready(ctx context.Context) error {
 		if !ok {
 			return fmt.Errorf("session %s is %v: open another one", r.id, r.state)
 		}
-		if err := r.ownStep(ctx, next, ownData("move_session", "Leads the session from one action to the next.")); err != nil {
+		if err := r.ownStep(ctx, next, Move().data()); err != nil {
 			return err
 		}
 	}
 	return nil
-}
-
-// ownData returns the data of a transition that the recorder itself makes.
-func ownData(operation, description string) map[string]any {
-	return map[string]any{"operation": operation, "operation_type": "session", "intent": operation, "input": map[string]any{},
-		"meta": map[string]any{"description": description}}
 }
 
 // ownStep makes a transition of the recorder itself. Its texts are constants in this file, so they stay in the envelope.
@@ -175,14 +227,17 @@ func (r *Recorder) ownStep(ctx context.Context, to session.State, data map[strin
 }
 
 func (r *Recorder) step(ctx context.Context, to session.State, data map[string]any, texts string) (*Receipt, error) {
-	data["session"], data["to"] = r.id, to.String()
-	return r.submit(ctx, "session.transition", data, texts)
+	p, err := transition(r.id, to, data)
+	if err != nil {
+		return nil, err
+	}
+	return r.submit(ctx, p, texts)
 }
 
 // submit signs and submits a proof. If the constitution has changed, it reads the new one and tries once more.
-func (r *Recorder) submit(ctx context.Context, action string, data map[string]any, texts string) (*Receipt, error) {
+func (r *Recorder) submit(ctx context.Context, p *Payload, texts string) (*Receipt, error) {
 	for again := false; ; again = true {
-		if err := r.sign(action, data, texts); err != nil {
+		if err := r.sign(p, texts); err != nil {
 			return nil, err
 		}
 		receipt, err := r.send(ctx)
@@ -195,16 +250,9 @@ func (r *Recorder) submit(ctx context.Context, action string, data map[string]an
 	}
 }
 
-func (r *Recorder) sign(action string, data map[string]any, texts string) error {
-	text, err := json.Marshal(data) // Input may have any type
+func (r *Recorder) sign(p *Payload, texts string) error {
+	p, err := p.DeriveEffects(r.known.Labels)
 	if err != nil {
-		return fmt.Errorf("write the data of a proof: %w", err)
-	}
-	p := &Payload{Action: action}
-	if p.Data, err = pci.Parse(text, pci.Limits{}); err != nil {
-		return fmt.Errorf("write the data of a proof: %w", err)
-	}
-	if p, err = p.DeriveEffects(r.known.Labels); err != nil {
 		return err
 	}
 	signer := r.signer
