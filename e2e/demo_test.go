@@ -55,6 +55,7 @@ func (d *demo) run() {
 	}{
 		{"Start a federation of four regions with three voters each, as twelve processes", d.start},
 		{"Register an agent in region a and submit signed proofs", d.submitProofs},
+		{"Take a step of a session through the gates", d.passGates},
 		{"Kill the leader of region a while agents submit proofs", d.killLeader},
 		{"Submit proofs that must be refused", d.submitBadProofs},
 		{"Wait until other regions have checked and cosigned the ledger of region a", d.awaitAttested},
@@ -169,6 +170,29 @@ func (d *demo) submitProofs() {
 	tell("   %d proofs are acknowledged. Submitted again to another voter, they get the same receipts: nothing is done twice.", len(first))
 }
 
+// step submits a shell command as a step of session s-2, and returns the last receipt. The exit code must be the given one.
+func (d *demo) step(code int, command, description string) client.Receipt {
+	d.t.Helper()
+	stdout, stderr, exited := d.a.Bizra("session", "step", "s-2", "--node", d.a.Voters[0].Ready.HTTP, "--key", d.path("builder.key"), "--agent-id", "builder",
+		"--command", command, "--description", description)
+	receipts := d.receiptsIn(stdout, stderr)
+	if exited != code || len(receipts) == 0 {
+		d.t.Fatalf("the step %q: exit code %d, want %d\n%s%s", command, exited, code, stdout, stderr)
+	}
+	return receipts[len(receipts)-1]
+}
+
+func (d *demo) passGates() {
+	r := d.step(0, "go test ./...", "Run the tests")
+	if r.Fate == nil || r.NTU == nil || r.Budget == nil {
+		d.t.Fatalf("the receipt is %+v, want one with NTU, FATE and a budget", r)
+	}
+	s := r.Fate.Scores
+	tell("   The agent wants to run `go test ./...`. No rule forbids that, and the belief of the session's NTU is %.2f.", r.NTU.Belief)
+	tell("   FATE: F %.2f × A %.2f × T %.2f × E %.2f = %.2f, and %.2f is needed.", s.Fidelity, s.Accountability, s.Transparency, s.Ethics, r.Fate.Composite, r.Fate.Threshold)
+	tell("   The session is now %s, with a budget of %d tokens. The step is entry %d of the ledger.", r.State, r.Budget.Left.Tokens, *r.Index)
+}
+
 func (d *demo) killLeader() {
 	const proofs = 60 // before the kill, and after it
 	agents := []*workload.Agent{d.agent}
@@ -199,7 +223,13 @@ func (d *demo) submitBadProofs() {
 		}
 		tell("   %-24s %s", code, why)
 	}
-	refused(pci.RejectIhsanBelowMin, "its score is too low", opening("careless"), "--ihsan", "0.5")
+	bare, harmful := d.step(refusedExit, "make release", ""), d.step(refusedExit, "rm -rf ~/Documents", "Clean up")
+	if bare.Fate == nil || harmful.Ruling == nil {
+		d.t.Fatalf("the receipts are %+v and %+v, want refusals by FATE and by a rule", bare, harmful)
+	}
+	tell("   %-24s it does not say what it is for, so FATE is %.3f", bare.Code, bare.Fate.Composite)
+	tell("   %-24s `rm -rf ~/Documents` breaks the rule %s", harmful.Code, harmful.Ruling.Rule)
+	refused(pci.RejectIhsanBelowMin, "its Ihsan score is 0.5", opening("careless"), "--ihsan", "0.5")
 	refused(pci.RejectSignature, "a word was changed after it was signed", strings.Replace(string(d.first().Envelope.Canonical()), "s-1", "s-7", 1))
 }
 

@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"errors"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,14 +11,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 )
-
-// standIn replaces the Makefile in the tours, because the programs are already built. The tour's shell has no terminal, so
-// bizra cannot ask questions.
-const standIn = `build:
-	@mkdir -p bin && { ln $(PROGRAMS_BUILT) bin/ 2>/dev/null || cp $(PROGRAMS_BUILT) bin/; }
-up: build
-	@bin/bizra up --yes
-`
 
 // agentStandIn replaces Claude Code. For two tool calls, it runs the hook from its settings, as the CLI does.
 const agentStandIn = `#!/bin/bash
@@ -30,44 +24,36 @@ event PreToolUse t1 'go test ./...' && event PostToolUse t1 'go test ./...'
 event PreToolUse t2 'rm -rf ~/Documents'
 `
 
-// TestTours runs the tours in the documents one after the other, because some use the fixed port of `bizra dev`.
+// TestTours runs the tours in the documents one after the other, because they use the fixed port of `bizra dev`.
 func TestTours(t *testing.T) {
-	root, err := Root()
-	if err != nil {
-		t.Fatal(err)
-	}
-	runTour(t, filepath.Join(root, "README.md"), 5)
-	runTour(t, filepath.Join(root, "docs", "tour.md"), 12)
-	runTour(t, filepath.Join(root, "docs", "hooks.md"), 8)
-	runTour(t, filepath.Join(root, "docs", "log.md"), 10)
+	newReader(t).follow(readTour(t, "docs/hooks.md"), 8)
+	newReader(t).follow(readTour(t, "docs/log.md"), 10)
 }
 
-// runTour runs the commands in a document as a user with an empty home. It fails if there are fewer than commandsMin.
-func runTour(t *testing.T, path string, commandsMin int) {
+// reader is somebody with an empty home and a fresh clone, who follows documents.
+type reader struct {
+	t   *testing.T
+	cfg tourConfig
+}
+
+// newReader makes a clone that has the real Makefile. The programs are already in its folder bin, so Go has nothing to do.
+func newReader(t *testing.T) *reader {
 	t.Helper()
-	text, err := os.ReadFile(path)
+	l, err := net.Listen("tcp", "127.0.0.1:8420")
+	if err != nil {
+		t.Fatalf("the documents use port 8420: stop `bizra dev` or whatever else listens there: %v", err)
+	}
+	root, err := Root()
+	dir, home := t.TempDir(), t.TempDir()
+	programs := filepath.Join(home, ".local", "bin")
+	err = errors.Join(err, l.Close(), os.MkdirAll(programs, 0o700), os.WriteFile(filepath.Join(programs, "claude"), []byte(agentStandIn), 0o700), // a program
+		os.Symlink(filepath.Join(root, "Makefile"), filepath.Join(dir, "Makefile")), os.Symlink(filepath.Join(root, "tools"), filepath.Join(dir, "tools")),
+		os.Symlink(filepath.Dir(built.bizra), filepath.Join(dir, "bin")))
 	if err != nil {
 		t.Fatal(err)
 	}
-	blocks, err := parseTour(string(text))
-	if err != nil {
-		t.Fatalf("%s: %v", path, err)
-	}
-	commands := 0
-	for _, b := range blocks {
-		commands += len(b.Steps)
-	}
-	if commands < commandsMin {
-		t.Errorf("%s has %d commands to run, at least %d are expected", path, commands, commandsMin)
-	}
-	dir, home, programs := t.TempDir(), t.TempDir(), t.TempDir()
-	for file, content := range map[string]string{filepath.Join(dir, "Makefile"): standIn, filepath.Join(programs, "claude"): agentStandIn} {
-		if err := os.WriteFile(file, []byte(content), 0o700); err != nil { // one of them is a program
-			t.Fatal(err)
-		}
-	}
-	env := []string{"PROGRAMS_BUILT=" + strings.Join([]string{built.bizra, built.hook, built.judge}, " "), "BIZRA_NODE=", "BIZRA_HOME=", "TERM=dumb", "MAKEFLAGS=",
-		"HOME=" + home, "XDG_CONFIG_HOME=", "PATH=" + programs + string(os.PathListSeparator) + os.Getenv("PATH")}
+	env := []string{"GO=true", "BIZRA_NODE=", "BIZRA_HOME=", "TERM=dumb", "MAKEFLAGS=", "MAKELEVEL=", "HOME=" + home, "XDG_CONFIG_HOME=",
+		"PATH=" + programs + string(os.PathListSeparator) + os.Getenv("PATH")}
 	t.Cleanup(func() {
 		down := exec.Command(built.bizra, "down", "--purge", "--yes")
 		down.Env = append(os.Environ(), env...)
@@ -75,9 +61,38 @@ func runTour(t *testing.T, path string, commandsMin int) {
 			t.Errorf("bizra down: %v\n%s", err, out)
 		}
 	})
+	return &reader{t, tourConfig{Dir: dir, Env: env}}
+}
+
+// readTour returns the text of a document of the repository.
+func readTour(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("..", path))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// follow runs the commands in a document. It fails if there are fewer than commandsMin.
+func (r *reader) follow(document string, commandsMin int) {
+	r.t.Helper()
+	title, _, _ := strings.Cut(document, "\n")
+	blocks, err := parseTour(document)
+	if err != nil {
+		r.t.Fatalf("%s: %v", title, err)
+	}
+	commands := 0
+	for _, b := range blocks {
+		commands += len(b.Steps)
+	}
+	if commands < commandsMin {
+		r.t.Errorf("%s has %d commands to run, at least %d are expected", title, commands, commandsMin)
+	}
 	var log strings.Builder
-	if err := runTourBlocks(t.Context(), blocks, tourConfig{Dir: dir, Log: &log, Env: env}); err != nil {
-		t.Errorf("%s: %v\nwhat was run:\n%s", path, err, log.String())
+	r.cfg.Log = &log
+	if err := runTourBlocks(r.t.Context(), blocks, r.cfg); err != nil {
+		r.t.Fatalf("%s: %v\nwhat was run:\n%s", title, err, log.String())
 	}
 }
 
@@ -85,11 +100,8 @@ func runTour(t *testing.T, path string, commandsMin int) {
 // built-in rules.
 func TestConstitutionDocument(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile("../docs/constitution.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	blocks, err := parseTour(string(text))
+	text := readTour(t, "docs/constitution.md")
+	blocks, err := parseTour(text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +111,7 @@ func TestConstitutionDocument(t *testing.T) {
 		t.Errorf("%v\nwhat was run:\n%s", err, log.String())
 	}
 	examples := 0
-	for _, part := range strings.Split(string(text), "\n```yaml\n")[1:] {
+	for _, part := range strings.Split(text, "\n```yaml\n")[1:] {
 		examples++
 		example, _, _ := strings.Cut(part, "\n```")
 		if _, err := constitution.Parse([]byte("version: 3\nextends: default\n" + example)); err != nil {

@@ -27,7 +27,7 @@ func run(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "bizra-e2e-")
 	if err == nil {
 		defer os.RemoveAll(dir)
-		err = build(dir, "./cmd/bizra", "./cmd/bizra-hook", "./cmd/bizra-judge")
+		err = build(dir, "./cmd/...")
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -17,30 +18,37 @@ import (
 
 const ctrlC = "\x03"
 
+// openTerminal returns both ends of a new pseudo-terminal. With 0 columns, its size is unknown.
+func openTerminal(columns uint16) (master, tty *os.File, err error) {
+	if master, err = os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NONBLOCK, 0); err != nil { // so that reads have deadlines
+		return nil, nil, err
+	}
+	var number int
+	raw, err := master.SyscallConn()
+	if err == nil {
+		failed := raw.Control(func(fd uintptr) {
+			number, err = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)
+			err = errors.Join(err, unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0), unix.IoctlSetWinsize(int(fd), unix.TIOCSWINSZ, &unix.Winsize{Col: columns}))
+		})
+		err = errors.Join(err, failed)
+	}
+	if err == nil {
+		tty, err = os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
+	}
+	if err != nil {
+		return nil, nil, errors.Join(err, master.Close())
+	}
+	return master, tty, nil
+}
+
 // terminal runs bizra in a new terminal. It types each answer when its question has appeared.
 func (u *user) terminal(answers [][2]string, args ...string) (screen string, code int) {
 	u.t.Helper()
-	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NONBLOCK, 0) // so that reads have deadlines
+	master, tty, err := openTerminal(0)
 	if err != nil {
 		u.t.Fatal(err)
 	}
 	defer master.Close()
-	raw, err := master.SyscallConn()
-	if err != nil {
-		u.t.Fatal(err)
-	}
-	var number int
-	if err := raw.Control(func(fd uintptr) {
-		if err = unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0); err == nil {
-			number, err = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)
-		}
-	}); err != nil {
-		u.t.Fatal(err)
-	}
-	tty, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", number), os.O_RDWR|unix.O_NOCTTY, 0)
-	if err != nil {
-		u.t.Fatal(err)
-	}
 	ctx, cancel := context.WithTimeout(u.t.Context(), Patience)
 	defer cancel()
 	c := u.command(ctx, u.program, args...)

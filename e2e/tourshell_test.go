@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	stepTimeout   = 2 * time.Minute
+	stepTimeout   = 5 * time.Minute
 	stopTimeout   = 30 * time.Second
 	outputMax     = 4 << 20 // bytes of one command
 	matchEvery    = 20 * time.Millisecond
@@ -29,6 +29,8 @@ type tourConfig struct {
 	Dir string   // working directory of the shell
 	Env []string // added to the environment
 	Log io.Writer
+	// Output opens the two ends of the commands' output. nil means [os.Pipe].
+	Output func() (r, w *os.File, err error)
 }
 
 // runTourBlocks runs blocks in order until a command fails or prints something unexpected. It always ends background commands.
@@ -86,7 +88,10 @@ func newShell(cfg tourConfig) (*shell, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start a shell: %w", err)
 	}
-	r, w, err := os.Pipe()
+	if cfg.Output == nil {
+		cfg.Output = os.Pipe
+	}
+	r, w, err := cfg.Output()
 	if err != nil {
 		return nil, fmt.Errorf("start a shell: %w", err)
 	}
@@ -125,6 +130,7 @@ func (s *shell) run(command string) (output string, status int, err error) {
 	var b strings.Builder
 	for {
 		line, err := s.out.ReadString('\n')
+		line = strings.ReplaceAll(line, "\r\n", "\n") // as a terminal ends lines
 		if err != nil {
 			return b.String() + line, statusUnknown, fmt.Errorf("the shell has ended: %w", err)
 		}

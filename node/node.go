@@ -218,6 +218,28 @@ func (n *Node) startStatus() error {
 // NotReady returns the reason why the node cannot serve, or "" if it can.
 func (n *Node) NotReady() string { return n.status.NotReady() }
 
+const (
+	readyWithin = 2 * time.Minute
+	readyPoll   = 20 * time.Millisecond
+)
+
+// AwaitReady waits until all nodes can serve. It fails if one of them stops, or after two minutes.
+func AwaitReady(ctx context.Context, nodes ...*Node) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, readyWithin, fmt.Errorf("it took longer than %v", readyWithin))
+	defer cancel()
+	for _, n := range nodes {
+		for reason := n.NotReady(); reason != ""; reason = n.NotReady() {
+			if err := n.Failure(); err != nil {
+				return err
+			}
+			if periodic.Sleep(ctx, readyPoll) != nil {
+				return fmt.Errorf("node %s is not ready: %s: %w", n.Name(), reason, context.Cause(ctx))
+			}
+		}
+	}
+	return nil
+}
+
 // Status returns the node's status as it sees it.
 func (n *Node) Status() (*client.Status, error) { return n.status.Status() }
 

@@ -7,22 +7,15 @@ package testnode
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
-)
-
-const (
-	readyWithin = time.Minute
-	readyPoll   = 10 * time.Millisecond
 )
 
 // Node is a running node.
@@ -65,23 +58,13 @@ func (n *Node) Up(ctx context.Context) error {
 	cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
 	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = 100*time.Millisecond, 100*time.Millisecond, 50*time.Millisecond
 	cfg.API.OpenEntries = true
-	ctx, cancel := context.WithTimeout(ctx, readyWithin)
-	defer cancel()
 	started, err := node.Start(ctx, cfg)
 	if err != nil {
 		return err
 	}
 	n.node, n.URL = started, started.HTTPAddress()
 	n.http = n.URL[len("http://"):]
-	for {
-		s, err := started.Status()
-		if err == nil && s.Ready {
-			return nil
-		}
-		if stopped := periodic.Sleep(ctx, readyPoll); stopped != nil {
-			return fmt.Errorf("the node is not ready after %v: %+v: %w", readyWithin, s, errors.Join(err, stopped))
-		}
-	}
+	return node.AwaitReady(ctx, started)
 }
 
 // Down stops the node and keeps its files.

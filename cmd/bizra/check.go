@@ -29,7 +29,7 @@ Exit codes: 0 allowed, 3 stopped, or a person must decide.`,
 	return c
 }
 
-// errNotAllowed makes check exit with the code for a refusal. The details are printed already.
+// errNotAllowed makes a command exit with the code for a refusal. The details are printed already.
 var errNotAllowed = fmt.Errorf("%w by the rules", errRefused)
 
 func runCheck(cmd *cobra.Command, args []string) error {

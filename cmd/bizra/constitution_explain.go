@@ -29,7 +29,7 @@ The exit code is 3 if the constitution refuses the proof.`,
   bizra constitution explain policy.yaml payload.json --snr 0.97 --json
   bizra submit --sign-only --key agent.key steps.ndjson | head -1 | bizra constitution explain policy.yaml -`,
 		RunE: runConstitutionExplain}
-	addScoreFlags(c, "%s_score that a bare payload claims")
+	addScoreFlags(c)
 	return c
 }
 

@@ -4,79 +4,109 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/dev"
 	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/home"
 )
 
-func newDevCommand() *cobra.Command {
-	c := &cobra.Command{Use: "dev", Short: "Run a region or a federation in one process, for tests", Args: takes(),
-		Long: `dev creates a federation, and runs all its nodes in this process until you stop it. It then deletes all data, unless you name a
-folder with --dir. An agent is registered with its first accepted proof.
+const (
+	devName      = "dev"
+	devRegions   = "abcdefghijklmnopqrstuvwxyz"
+	devDirInHome = ".bizra-dev"
+	trafficPause = 5 * time.Second
+)
 
-Several regions attest each other, as in any federation. With four regions, one may lie or be down.`,
+func newDevCommand() *cobra.Command {
+	c := &cobra.Command{Use: "dev", Short: "Try a cluster: run a federation of four regions on this machine", Args: takes(),
+		Long: `dev creates a federation, runs all its nodes in this process until you stop it, and prints commands to try. Each region is a Raft
+cluster with a compute market. The regions attest each other; of four, one may lie or be down.
+
+The next start continues with the same data, keys and ports. To start afresh, delete the folder.
+
+This federation is open, so do not use it for real work. An unknown agent is registered with its first accepted proof, every program on
+this machine can read the entries, and any node on it can join as a member.`,
 		Example: `  bizra dev
-  bizra dev --regions 4 --voters 1
-  bizra dev --voters 1 --dir ./dev   # keeps its data and can be started again`,
+  bizra dev --traffic                            # with example agents
+  bizra dev --regions 1 --voters 1 --dir ./small`,
 		RunE: runDev}
-	restrict(c, "regions", c.Flags().Int("regions", 1, "number of regions; their names are a, b and so on"), "it must be from 1 to 26", between(1, len(devRegions)))
+	c.Flags().Bool("traffic", false, "run example agents for an hour, so that there is something to look at")
+	restrict(c, "regions", c.Flags().Int("regions", 4, "number of regions; their names are a, b and so on"), "it must be from 1 to 26", between(1, len(devRegions)))
 	addVotersFlag(c, "number of voters of each region: 1, 3 or 5")
-	c.Flags().String("dir", "", "folder to keep the data in")
-	c.Flags().String("http", httpDefault, "address of the first node's HTTP interface; the others take the next ports")
+	c.Flags().String("dir", "", "folder to keep the data in (default: ~/"+devDirInHome+")")
+	restrict(c, "http", c.Flags().String("http", "", "address of the first node's HTTP interface; the others take the next ports (default: "+httpDefault+", or the next free port)"),
+		"it must be HOST:PORT, such as "+httpDefault, func(address string) bool {
+			_, port, err := net.SplitHostPort(address)
+			_, perr := strconv.ParseUint(port, 10, 16)
+			return err == nil && perr == nil
+		})
 	addLogFlag(c, "error") // Raft's messages would hide the commands that the user tries
 	return c
 }
 
-func runDev(cmd *cobra.Command, _ []string) error {
-	log := newLogger(cmd, logLevel(cmd))
-	dir := textFlag(cmd, "dir")
-	if dir == "" {
-		temporary, err := os.MkdirTemp("", "bizra-dev-")
+func runDev(cmd *cobra.Command, _ []string) (err error) {
+	cfg := dev.Config{Dir: textFlag(cmd, "dir"), HTTP: textFlag(cmd, "http"), Version: programVersion(), Log: newLogger(cmd, logLevel(cmd))}
+	if cfg.Dir == "" {
+		user, err := os.UserHomeDir()
 		if err != nil {
-			return fmt.Errorf("make a folder for the data: %w", err)
+			return fmt.Errorf("%w: name a folder with --dir", err)
 		}
-		defer os.RemoveAll(temporary)
-		dir = filepath.Join(temporary, "federation")
+		cfg.Dir = filepath.Join(user, devDirInHome)
 	}
-	doc, err := openDev(cmd, dir)
+	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil { // the printed commands must work in any folder
+		return err
+	}
+	if cfg.Document, err = openDev(cmd, cfg.Dir); err != nil {
+		return err
+	}
+	if !staysHere(cfg.HTTP) {
+		note(cmd, "bizra: everybody who can reach %s can read the entries and submit proofs", cfg.HTTP)
+	}
+	f, err := dev.Start(cmd.Context(), cfg)
 	if err != nil {
 		return err
 	}
-	nodes, err := startDev(cmd, dir, doc, log)
-	if err == nil {
-		err = untilStopped(cmd, func() { log.Warn("SIGHUP has no effect: `bizra dev` has no configuration to reload") }, nodes...)
+	defer func() { err = errors.Join(err, f.Close()) }()
+	if err := greet(cmd, f, cfg); err != nil {
+		return err
 	}
-	for _, n := range nodes {
-		err = errors.Join(err, n.Close())
+	if boolFlag(cmd, "traffic") {
+		defer startTraffic(cmd, f)()
 	}
-	return err
+	return untilStopped(cmd, func() { cfg.Log.Warn("SIGHUP has no effect: `bizra dev` has no configuration to reload") }, f.Nodes...)
 }
 
-const (
-	devRegions     = "abcdefghijklmnopqrstuvwxyz"
-	devReadyWithin = 60 * time.Second
-	devReadyPoll   = 50 * time.Millisecond
-)
+// startTraffic runs the example agents until stop is called, or their time is over.
+func startTraffic(cmd *cobra.Command, f *dev.Federation) (stop func()) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), dev.TrafficDuration)
+	var agents sync.WaitGroup
+	agents.Go(func() {
+		if err := f.RunTraffic(ctx, trafficPause); err != nil {
+			note(cmd, "bizra: the example agents have stopped: %v", err)
+		} else if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			note(cmd, "The example agents have stopped after an hour, to save disk space. The federation still runs.")
+		}
+	})
+	return func() { cancel(); agents.Wait() }
+}
 
 // openDev opens the federation in a folder, and creates it if there is none.
 func openDev(cmd *cobra.Command, dir string) (*federation.Document, error) {
 	path := filepath.Join(dir, home.FileDocument)
 	if !exists(path) {
-		regions := strings.Split(devRegions, "")[:intFlag(cmd, "regions")]
-		if err := foundOpenFederation("dev", intFlag(cmd, "voters"), regions...).write(dir); err != nil {
+		_ = os.Remove(dir) // succeeds only for an empty folder, such as one from mktemp
+		shape := regionShape{voters: intFlag(cmd, "voters"), market: dev.Market()}
+		if err := foundOpenFederation(devName, shape, strings.Split(devRegions, "")[:intFlag(cmd, "regions")]...).write(dir); err != nil {
 			return nil, err
 		}
 	}
@@ -84,99 +114,65 @@ func openDev(cmd *cobra.Command, dir string) (*federation.Document, error) {
 	if err != nil {
 		return nil, err
 	}
-	return doc, sameShape(cmd, dir, doc)
-}
-
-// sameShape returns an error if the flags ask for another federation than the one in the folder.
-func sameShape(cmd *cobra.Command, dir string, doc *federation.Document) error {
+	if doc.Name != devName || doc.Regions[0].Market == nil {
+		return nil, fmt.Errorf("`bizra dev` did not create the federation in %s, and would open it to everybody: run its nodes with `bizra node`, or name a new folder with --dir", dir)
+	}
 	for flag, has := range map[string]int{"regions": len(doc.Regions), "voters": len(doc.Regions[0].Voters)} {
 		if f := cmd.Flags().Lookup(flag); f.Changed && f.Value.String() != strconv.Itoa(has) {
-			return usagef("--%s %s: the federation in %s was created with %d: leave out the flag, or name a new folder with --dir", flag, f.Value, dir, has)
+			return nil, usagef("--%s %s: the federation in %s was created with %d: leave out the option, name a new folder with --dir, or delete this one", flag, f.Value, dir, has)
 		}
 	}
-	return nil
+	return doc, nil
 }
 
-// startDev starts all nodes and waits until they are ready. The others join through the first one. The caller must close the nodes,
-// even after an error.
-func startDev(cmd *cobra.Command, dir string, doc *federation.Document, log *slog.Logger) (nodes []*node.Node, err error) {
-	host, text, err := net.SplitHostPort(textFlag(cmd, "http"))
-	port, perr := strconv.Atoi(text)
-	if err != nil || perr != nil {
-		return nil, usagef("--http %q: it must be HOST:PORT, such as %s", textFlag(cmd, "http"), httpDefault)
-	}
-	for _, r := range doc.Regions {
-		for _, v := range r.Voters {
-			own := filepath.Join(dir, v.Name)
-			cfg := node.Config{Home: own, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: net.JoinHostPort(host, strconv.Itoa(port)),
-				Version: programVersion(), Activity: filepath.Join(own, home.FileActivity), Log: log}
-			cfg.API.OpenEntries = true // these nodes are only for trying things out
-			if cfg.OnLoopback() {
-				if cfg.OpenMembership, err = openKeyFile(filepath.Join(dir, dirOperators, r.Name+".key")); err != nil {
-					return nodes, err
-				}
-			}
-			if len(nodes) > 0 {
-				cfg.Join = nodes[0].Addresses()
-			}
-			n, err := node.Start(cmd.Context(), cfg)
-			if err != nil {
-				return nodes, err
-			}
-			if nodes = append(nodes, n); port != 0 {
-				port++
-			}
-		}
-	}
-	if err := awaitReady(cmd.Context(), nodes...); err != nil {
-		return nodes, err
-	}
-	for _, n := range nodes {
+// greet prints the nodes' addresses, and commands that work when they are pasted.
+func greet(cmd *cobra.Command, f *dev.Federation, cfg dev.Config) error {
+	session, err := f.FreeSession(cmd.Context())
+	for _, n := range f.Nodes {
 		err = errors.Join(err, announce(cmd, n))
 	}
-	if !asJSON(cmd) {
-		greet(cmd.OutOrStdout(), dir, nodes[0].HTTPAddress(), len(doc.Regions), len(nodes))
+	if err != nil || asJSON(cmd) {
+		return err
 	}
-	return nodes, err
+	regions, wait, agents := len(cfg.Document.Regions), " --wait attested", "Add --traffic for example agents."
+	if regions == 1 {
+		wait = ""
+	}
+	join := "bizra node --join " + f.Nodes[0].Addresses()[0]
+	if !staysHere(cfg.HTTP) { // membership is closed
+		join = "bizra federation invite --operator-key " + shellPath(cfg.Dir, dirOperators, "a.key")
+	}
+	if boolFlag(cmd, "traffic") {
+		agents = "Example agents are at work: `bizra log` lists their calls."
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), `
+A federation of %[1]s is up, with %[2]s each. Its data are in %[3]s.
+Open %[4]s/ in a browser, or paste this into another terminal:
+
+  export BIZRA_NODE=%[4]s
+  bizra session open %[5]s --key %[6]s
+  bizra session step %[5]s --key %[6]s%[7]s \
+      --command 'go test ./...' --description 'Run the tests'
+  bizra bundle --session %[5]s --wait --out %[5]s.json
+  bizra verify %[5]s.json --federation %[8]s
+  bizra market show
+
+Join it as a peer, in a third terminal:
+
+  %[9]s
+
+The key of region a's operator is %[10]s.
+%[11]s Ctrl-C stops the federation.
+`, words.Count(regions, "region", "regions"), words.Count(len(f.Nodes)/regions, "voter", "voters"), tilde(cfg.Dir), f.Nodes[0].HTTPAddress(), session,
+		shellPath(cfg.Dir, dev.FileAgentKey), wait, shellPath(cfg.Dir, home.FileDocument), join, shellPath(cfg.Dir, dirOperators, "a.key"), agents)
+	return err
 }
 
-// awaitReady waits until all nodes are ready.
-func awaitReady(ctx context.Context, nodes ...*node.Node) error {
-	ctx, cancel := context.WithTimeout(ctx, devReadyWithin)
-	defer cancel()
-	for _, n := range nodes {
-		for {
-			s, err := n.Status()
-			if err == nil && s.Ready {
-				break
-			}
-			if failure := n.Failure(); failure != nil {
-				return failure
-			}
-			if periodic.Sleep(ctx, devReadyPoll) != nil {
-				return fmt.Errorf("node %s is not ready after %v: %s", n.Name(), devReadyWithin, s.Reason)
-			}
-		}
+// shellPath returns a path as one word of a command that users copy.
+func shellPath(parts ...string) string {
+	path := filepath.Join(parts...)
+	if rest, inHome := strings.CutPrefix(tilde(path), "~/"); inHome {
+		return "~/" + words.Shell(rest)
 	}
-	return nil
-}
-
-func greet(w io.Writer, dir, url string, regions, nodes int) {
-	up, wait, offline := fmt.Sprintf("A region of %s is up.", words.Count(nodes, "voter", "voters")), "", ""
-	if regions > 1 {
-		up = fmt.Sprintf("A federation of %d regions is up, %d nodes in all.", regions, nodes)
-		wait = " --wait attested"
-		offline = fmt.Sprintf("\n  bizra bundle --session s1 --out bundle.json\n  bizra verify bundle.json --federation %s", words.Shell(filepath.Join(dir, home.FileDocument)))
-	}
-	fmt.Fprintf(w, `
-%s Data are in %s.
-Open %s/ in a browser, or in another terminal:
-
-  export BIZRA_NODE=%s
-  bizra keygen --out agent.key
-  echo '{"action":"session.open","data":{"session":"s1"}}' | bizra submit --key agent.key%s
-  bizra session show s1%s
-
-Ctrl-C stops it.
-`, up, dir, url, url, wait, offline)
+	return words.Shell(path)
 }

@@ -89,10 +89,11 @@ type regionShape struct {
 }
 
 // foundOpenFederation returns a federation with the built-in constitution that registers unknown agents. Its regions have one operator each.
-func foundOpenFederation(name string, voters int, regions ...string) *newFederation {
+func foundOpenFederation(name string, shape regionShape, regions ...string) *newFederation {
 	doc := &federation.Document{Version: 1, Name: name, Constitution: *builtInConstitution()}
 	doc.Constitution.Limits.OpenRegistration = true
-	return regionShape{voters: voters, operators: 1}.addTo(doc, regions)
+	shape.operators = 1
+	return shape.addTo(doc, regions)
 }
 
 // foundRegions adds regions to a document as the command line says, and checks the result. shape has what the command line does not say.

@@ -86,10 +86,18 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 }
 
 func newRootCommand() *cobra.Command {
-	root := group("bizra", "Guards AI agents, and keeps a record of what they did",
-		`bizra guards the AI agents that run commands on your machine, and records what they do. Regions that do not
-trust each other can check the record, and sign it.
+	root := group("bizra", "A replicated ledger that checks and records what AI agents do",
+		`bizra is a replicated ledger that checks and records what AI agents do. An agent signs each step as a proof (PCI). A
+region, which is a Raft cluster, accepts the step only if it passes your rules and the FATE gate. Other regions execute it
+again and sign the result over libp2p. With 2/3+1 of their signatures, anybody can verify the step offline.
 
+On a laptop, the same program guards agent CLIs such as Claude Code: it stops harmful commands before they run.`,
+		`  bizra dev                               # start four regions here; it prints commands to try
+  bizra session open s1 --key agent.key   # submit a signed proof; "session step" adds steps
+  bizra node --join MULTIADDR             # join a peer network
+  bizra-sim --nodes 10000                 # simulate 10,000 nodes (a program of its own)
+  bizra up                                # guard the agent CLIs of this machine`)
+	root.SetUsageTemplate(root.UsageTemplate() + `{{if not .HasParent}}
 Exit codes:
   0  success
   1  failure
@@ -99,10 +107,8 @@ Exit codes:
 
 Environment variables:
   BIZRA_NODE   node to use without --node
-  BIZRA_TOKEN  token for that node`,
-		`  bizra up                          # guard the agents of this machine
-  bizra log                         # what they did
-  bizra check 'git push --force'    # what bizra would answer`)
+  BIZRA_TOKEN  token for that node
+{{end}}`)
 	root.PersistentFlags().Bool("json", false, "print JSON, for errors too")
 	root.Version = programVersion()
 	root.SilenceUsage, root.SilenceErrors = true, true
@@ -124,12 +130,13 @@ Environment variables:
 		id, title string
 		commands  []*cobra.Command
 	}{
-		{"agents", "Your agents:", []*cobra.Command{newUpCommand(), newDownCommand(), newStatusCommand(), newLogCommand(), newOpenCommand(), newApprovalsCommand(), newApproveCommand(),
-			newCheckCommand(), newDoctorCommand(), newJoinCommand(), newHookCommand()}},
-		{"records", "Records:", []*cobra.Command{newSubmitCommand(), newSessionCommand(), newEventsCommand(), newBundleCommand(), newVerifyCommand(), newTextCommand(), newAuditCommand(),
-			newPatternsCommand(), newMarketCommand(), newKeygenCommand(), newTokenCommand()}},
-		{"regions", "Regions and federations:", []*cobra.Command{newDevCommand(), newNodeCommand(), newConfigCommand(), newFederationCommand(), newConstitutionCommand(), newAgentCommand(),
-			newRegionCommand(), newVoterCommand(), newPeersCommand(), newBackupCommand(), newRestoreCommand(), newFsckCommand()}},
+		{"network", "Start or join a network:", []*cobra.Command{newDevCommand(), newNodeCommand(), newPeersCommand(), newStatusCommand()}},
+		{"records", "Submit and check proofs:", []*cobra.Command{newSubmitCommand(), newSessionCommand(), newEventsCommand(), newBundleCommand(), newVerifyCommand(), newTextCommand(),
+			newAuditCommand(), newPatternsCommand(), newMarketCommand(), newKeygenCommand(), newTokenCommand()}},
+		{"agents", "Guard your agents:", []*cobra.Command{newUpCommand(), newDownCommand(), newLogCommand(), newOpenCommand(), newApprovalsCommand(), newApproveCommand(),
+			newCheckCommand(), newConstitutionCommand(), newDoctorCommand(), newJoinCommand(), newHookCommand()}},
+		{"regions", "Operate regions and federations:", []*cobra.Command{newConfigCommand(), newFederationCommand(), newAgentCommand(), newRegionCommand(), newVoterCommand(),
+			newBackupCommand(), newRestoreCommand(), newFsckCommand()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.id, Title: g.title})
 		for _, c := range g.commands {

@@ -120,7 +120,7 @@ func (h userHome) withLedger(ctx context.Context, log *slog.Logger, use func(con
 		return err
 	}
 	defer func() { err = errors.Join(err, n.Close()) }()
-	if err := awaitReady(ctx, n); err != nil {
+	if err := node.AwaitReady(ctx, n); err != nil {
 		return err
 	}
 	return whileRunning(ctx, []*node.Node{n}, use)

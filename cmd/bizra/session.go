@@ -9,12 +9,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/internal/words"
 )
 
 func newSessionCommand() *cobra.Command {
-	return group("session", "Show sessions and their steps", "",
-		"  bizra session list\n  bizra session show build-17\n  bizra session history build-17",
-		newSessionShowCommand(), newSessionListCommand(), newSessionHistoryCommand())
+	return group("session", "Open a session, submit steps to it, and show them",
+		"A session is one piece of an agent's work. Each of its steps is a signed proof, which passes the gates and becomes an entry of the ledger.",
+		`  bizra session open s1 --key agent.key
+  bizra session step s1 --key agent.key --command 'go test ./...' --description 'Run the tests'
+  bizra session history s1`,
+		newSessionOpenCommand(), newSessionStepCommand(), newSessionShowCommand(), newSessionListCommand(), newSessionHistoryCommand())
 }
 
 // notFound explains that a session does not exist.
@@ -45,9 +49,9 @@ func printSession(w io.Writer, s *client.Session) {
 		fmt.Fprintf(w, "NTU  belief %.4f, entropy %.4f, potential %.4f; %d steps failed\n", u.Belief, u.Entropy, u.Potential, s.Failed)
 	}
 	if len(s.Tips) == 0 {
-		fmt.Fprintf(w, "ended: the last node is %s, %s\n", s.Last.Head, s.Last.State)
+		fmt.Fprintf(w, "ended: the last step is %s, %s\n", s.Last.Head, s.Last.State)
 	}
-	fmt.Fprintf(w, "%d nodes; `bizra session history %s` lists them\n", s.Nodes, s.ID)
+	fmt.Fprintf(w, "%s; `bizra session history %s` lists them\n", words.Count(s.Nodes, "step", "steps"), s.ID)
 }
 
 func newSessionListCommand() *cobra.Command {
@@ -60,7 +64,7 @@ func newSessionListCommand() *cobra.Command {
 				return page.Next, err
 			})
 		}, func(w io.Writer, all *client.Sessions) {
-			fmt.Fprintln(w, "SESSION\tSTATE\tTIPS\tNODES\tOPENED\tBY")
+			fmt.Fprintln(w, "SESSION\tSTATE\tTIPS\tSTEPS\tOPENED\tBY")
 			for _, s := range all.Sessions {
 				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", s.ID, s.Last.State, len(s.Tips), s.Nodes, s.Opened, s.Opener)
 			}
@@ -87,6 +91,6 @@ func newSessionHistoryCommand() *cobra.Command {
 			}
 		})})
 	addPageFlags(c)
-	restrict(c, "from", c.Flags().Int64("from", 0, "start at this number"), "the first node has number 0", atLeast[int64](0))
+	restrict(c, "from", c.Flags().Int64("from", 0, "start at this number"), "the first step has number 0", atLeast[int64](0))
 	return c
 }

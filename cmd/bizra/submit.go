@@ -19,14 +19,18 @@ import (
 )
 
 func newSubmitCommand() *cobra.Command {
-	c := &cobra.Command{Use: "submit [FILE|-]", Short: "Submit proofs: bare payloads, which it signs, or signed envelopes",
-		Long: `submit reads JSON objects from FILE or standard input, and prints a receipt for each one, on one line.
+	c := &cobra.Command{Use: "submit [FILE|-]", Short: "Submit PCI proofs from JSON: signed envelopes, or payloads to sign",
+		Long: `submit reads JSON objects from FILE or standard input, and prints a receipt for each one. In a terminal, the receipt shows the way
+through the gates. Otherwise, and with --json, it is one line of JSON. "bizra session open" and "bizra session step" need no JSON.
 
 An object is a bare payload or a signed envelope:
 
   - submit completes a bare payload {"action": …, "data": {…}} and signs it with --key. It adds policy_hash and, if the action needs
     them, data.region and state_hash. For a step into computing with a shell command in data.input.command, it adds data.effects.
   - submit sends a signed envelope unchanged. You can submit an envelope again: you get the same receipt, and nothing is done twice.
+
+Agents send the actions session.open, session.transition, session.branch, session.merge, session.rollback, pattern.elevate,
+approval.grant, market.issue, market.reassess, market.buy, market.release and market.pay. docs/protocol.md has their data, and the actions of operators.
 
 The ledger is permanent, and other regions copy it. So submit replaces free text in a payload (reason, intent, input, descriptions)
 by its digest, and sends the text beside the envelope. The region keeps the text until an operator erases it with "bizra text". With
@@ -45,29 +49,36 @@ The exit code is 3 if a proof was refused, and 1 if a proof was left undecided o
   bizra submit --node /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW… --key agent.key signed.ndjson`,
 		Args: takesAtMost("one file"),
 		RunE: runSubmit}
-	addNodeFlag(c)
+	addSubmitFlags(c)
+	c.Flags().Bool("sign-only", false, "print the signed envelopes with their texts, and submit nothing")
+	return c
+}
+
+// addSubmitFlags adds the flags that [newSubmission] reads.
+func addSubmitFlags(c *cobra.Command) {
 	addSignerFlags(c)
 	addWaitFlags(c)
+	addNodeFlag(c)
 	restrict(c, "texts", c.Flags().String("texts", client.TextsBeside, "where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)"),
 		"it must be beside, none or plain", oneOf(client.TextsBeside, client.TextsNone, client.TextsPlain))
-	c.Flags().Bool("sign-only", false, "print the signed envelopes with their texts, and submit nothing")
 	c.Flags().String("node-key", "", "key file for the connection if --node is a multiaddr: of an agent, an operator or a node that is not running (default: --key, else a new key)")
 	c.Flags().String("federation", "", "federation document with the rules in force (default: ask the node)")
-	return c
 }
 
 func addSignerFlags(c *cobra.Command) {
 	c.Flags().String("key", "", "key file to sign with")
 	c.Flags().String("agent-id", "", "sender.agent_id, as the agent was registered (default: agent- and the first 16 digits of the public key)")
-	restrict(c, "agent-type", c.Flags().String("agent-type", pci.AgentPAT, "sender.agent_type: PAT or SAT"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
-	addScoreFlags(c, "metadata.%s_score to claim")
+	restrict(c, "agent-type", c.Flags().String("agent-type", pci.AgentPAT, "sender.agent_type: PAT for an agent that works for a person, SAT for one that works for the system"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
+	addScoreFlags(c)
 }
 
-// addScoreFlags adds --ihsan and --snr. usage has %s for the name.
-func addScoreFlags(c *cobra.Command, usage string) {
-	for name, otherwise := range map[string]float64{"ihsan": client.IhsanScoreDefault, "snr": client.SNRScoreDefault} {
-		restrict(c, name, c.Flags().Float64(name, otherwise, fmt.Sprintf(usage, name)), "it must be above 0 and at most 1", func(v float64) bool { return v > 0 && v <= 1 })
+// addScoreFlags adds --ihsan and --snr.
+func addScoreFlags(c *cobra.Command) {
+	add := func(name string, otherwise float64, usage string) {
+		restrict(c, name, c.Flags().Float64(name, otherwise, usage), "it must be above 0 and at most 1", func(v float64) bool { return v > 0 && v <= 1 })
 	}
+	add("ihsan", client.IhsanScoreDefault, "Ihsan score that the agent claims: the excellence of its work, from 0 to 1")
+	add("snr", client.SNRScoreDefault, "SNR score that the agent claims: the signal-to-noise ratio of its work, from 0 to 1")
 }
 
 // signerOf returns the signer from the command line. Its key is nil without --key.
@@ -81,10 +92,6 @@ func signerOf(cmd *cobra.Command) (s client.Sender, err error) {
 }
 
 func runSubmit(cmd *cobra.Command, args []string) (err error) {
-	signer, err := signerOf(cmd)
-	if err != nil {
-		return err
-	}
 	path, size := append(args, "-")[0], int64(-1)
 	switch info, err := os.Stat(path); {
 	case path == "-":
@@ -100,11 +107,13 @@ func runSubmit(cmd *cobra.Command, args []string) (err error) {
 		return fmt.Errorf("open the proofs: %w", err)
 	}
 	defer in.Close()
-	line, err := newSubmission(cmd, signer)
+	line, err := newSubmission(cmd)
 	if err != nil {
 		return err
 	}
-	line.bar = newProgress(cmd, "submitting", size, true)
+	if line.person == nil { // on a terminal, the receipts show the progress
+		line.bar = newProgress(cmd, "submitting", size, true)
+	}
 	err = line.run(cmd.Context(), in)
 	line.bar.done()
 	return cmp.Or(err, line.settle(cmd.Context()), line.verdict())
@@ -121,6 +130,7 @@ type submission struct {
 	to       submitter      // region, or a fake one in tests
 	region   *client.Client // nil if only --federation is needed
 	out      io.Writer
+	person   *receiptPrinter // nil if the receipts are JSON
 	bar      *progress
 	signer   client.Sender
 	signOnly bool
@@ -130,11 +140,17 @@ type submission struct {
 	waiting  map[string]bool // sessions with a proof that is not submitted yet
 
 	until *waiting
-	held  []client.ProofResult // outcomes to print when they are attested
-	last  *client.Receipt      // receipt of the last entry among them
+	held  []decided       // outcomes to print when they are attested
+	last  *client.Receipt // receipt of the last entry among them
 
 	sent, refused, undecided int
 	first                    error // first error of a proof
+}
+
+// decided is a submission with its outcome.
+type decided struct {
+	client.ProofResult
+	submission []byte
 }
 
 const itemBytesMax = 1 << 20 // one JSON object in the input, which may be indented
@@ -159,6 +175,9 @@ func (s *submission) run(ctx context.Context, in io.Reader) error {
 			return fmt.Errorf("item %d of the input, near byte %d, is not valid JSON: %w (the %d items before it were processed)", n, dec.InputOffset(), err, n-1)
 		}
 		s.bar.at(dec.InputOffset())
+		if s.person != nil {
+			s.person.brief = n > 1
+		}
 		if err := s.add(ctx, item); err != nil {
 			return fmt.Errorf("item %d of the input: %w", n, err)
 		}
@@ -211,18 +230,33 @@ func (s *submission) envelope(ctx context.Context, item []byte) (envelope []byte
 	if s.signer.Key == nil {
 		return nil, "", usagef("it is a bare payload, which needs a signature: name your key with --key")
 	}
+	envelope, err = s.sign(ctx, p)
+	return envelope, p.Session(), err
+}
+
+func (s *submission) sign(ctx context.Context, p *client.Payload) ([]byte, error) {
 	known, err := s.known(ctx, p)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	if p, err = p.DeriveEffects(known.Labels); err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	proof, err := client.Complete(p, s.signer, known)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
-	return proof.Submission(), p.Session(), nil
+	return proof.Submission(), nil
+}
+
+// submitOne signs a payload and submits it at once.
+func (s *submission) submitOne(ctx context.Context, p *client.Payload) error {
+	envelope, err := s.sign(ctx, p)
+	if err != nil {
+		return err
+	}
+	s.pending = append(s.pending, envelope)
+	return s.flush(ctx)
 }
 
 // known returns what the payload leaves out. If the payload builds on a proof that is not sent yet, known sends that one first,
@@ -266,8 +300,8 @@ func (s *submission) flush(ctx context.Context) error {
 		return nil
 	}
 	outcomes, err := s.to.SubmitAll(ctx, s.pending)
-	for _, o := range outcomes {
-		if perr := s.take(o); perr != nil {
+	for i, o := range outcomes {
+		if perr := s.take(decided{o, s.pending[i]}); perr != nil {
 			return perr
 		}
 	}
@@ -280,7 +314,7 @@ func (s *submission) flush(ctx context.Context) error {
 		if s.sent > 0 {
 			err = fmt.Errorf("after %d proofs were decided: %w", s.sent, err)
 		}
-		return fmt.Errorf("%w (you can submit signed envelopes again without harm: --sign-only prints them)", err)
+		return fmt.Errorf("%w (you can submit signed envelopes again without harm: `bizra submit --sign-only` prints them)", err)
 	}
 	s.pending = s.pending[:0]
 	clear(s.waiting)
@@ -288,7 +322,7 @@ func (s *submission) flush(ctx context.Context) error {
 }
 
 // take counts an outcome and prints it. If the command waits for attestation, it prints it later.
-func (s *submission) take(o client.ProofResult) error {
+func (s *submission) take(o decided) error {
 	s.sent++
 	if err := o.Err(); err != nil {
 		if o.Receipt == nil && o.Problem.Code == nil {
@@ -313,7 +347,14 @@ func (s *submission) take(o client.ProofResult) error {
 		}
 		return nil
 	}
-	return json.NewEncoder(s.out).Encode(o)
+	return s.print(o)
+}
+
+func (s *submission) print(o decided) error {
+	if s.person != nil {
+		return s.person.print(o.ProofResult, o.submission)
+	}
+	return json.NewEncoder(s.out).Encode(o.ProofResult)
 }
 
 // settle waits until all outcomes in held are attested, and prints them. When the last entry is attested, all earlier ones are too.
@@ -328,7 +369,7 @@ func (s *submission) settle(ctx context.Context) error {
 	}
 	var err error
 	for _, o := range s.held {
-		err = errors.Join(err, json.NewEncoder(s.out).Encode(o))
+		err = errors.Join(err, s.print(o))
 	}
 	s.held, s.last = nil, nil
 	return err
@@ -339,6 +380,10 @@ func (s *submission) verdict() error {
 	switch {
 	case s.undecided > 0:
 		return fmt.Errorf("%d of %d proofs were left undecided; the first error is: %w", s.undecided, s.sent, s.first)
+	case s.refused > 0 && s.person != nil && !s.person.brief:
+		return errNotAllowed // the receipt has said why
+	case s.refused > 0 && s.person != nil:
+		return fmt.Errorf("%d of %d proofs were %w", s.refused, s.sent, errRefused)
 	case s.refused > 0:
 		return fmt.Errorf("%d of %d proofs were %w; the first reason is: %w", s.refused, s.sent, errRefused, s.first)
 	}
@@ -346,9 +391,17 @@ func (s *submission) verdict() error {
 }
 
 // newSubmission prepares a run of submit. The form of --node decides whether it uses HTTP or libp2p.
-func newSubmission(cmd *cobra.Command, signer client.Sender) (*submission, error) {
-	s := &submission{out: cmd.OutOrStdout(), signer: signer, heads: map[string]string{}, waiting: map[string]bool{},
-		signOnly: boolFlag(cmd, "sign-only"), until: waitOf(cmd)}
+// options has pairs of an envelope's member and the option that sets it.
+func newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
+	signer, err := signerOf(cmd)
+	if err != nil {
+		return nil, err
+	}
+	s := &submission{out: cmd.OutOrStdout(), bar: &progress{}, signer: signer, heads: map[string]string{}, waiting: map[string]bool{},
+		signOnly: textFlag(cmd, "sign-only") == "true", until: waitOf(cmd)}
+	if !asJSON(cmd) {
+		s.person = newReceiptPrinter(s.out, options...)
+	}
 	d, err := trustedDocument(cmd)
 	if err != nil {
 		return nil, err

@@ -174,6 +174,12 @@ func FuzzSubmitInput(f *testing.F) {
 		if got := strings.Count(out.String(), "\n"); got != r.seen {
 			t.Fatalf("%d lines of output for %d decided proofs", got, r.seen)
 		}
+		s = newTestSubmission(&recorder{}, &out)
+		s.person = &receiptPrinter{out: &out, width: 80, names: strings.NewReplacer()}
+		out.Reset()
+		if _ = s.run(t.Context(), bytes.NewReader(input)); strings.ContainsAny(out.String(), "\x1b\r") {
+			t.Fatalf("the receipts for a terminal have control characters: %q", out.String())
+		}
 	})
 }
 

@@ -197,7 +197,7 @@ func (u *upRun) makeApprover(path string) error {
 // foundRegion creates the home of a region with this machine as the only voter. The approver is its operator. Without an approver,
 // nobody has the operator's key.
 func (h userHome) foundRegion() error {
-	f := foundOpenFederation(localRegion, 1, localRegion) // only this user can reach the region
+	f := foundOpenFederation(localRegion, regionShape{voters: 1}, localRegion) // only this user can reach the region
 	if public, found, err := h.approver(); err != nil {
 		return err
 	} else if found {

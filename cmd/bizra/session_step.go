@@ -1,0 +1,170 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/fsm/session"
+)
+
+const receiptHelp = `In a terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one line of JSON. The exit code is 3 if
+the proof was refused.`
+
+func newSessionOpenCommand() *cobra.Command {
+	c := &cobra.Command{Use: "open SESSION --key FILE", Short: "Open a session with a signed proof", Args: takes("a session"),
+		Long:    "open signs a proof that opens a session, and submits it. \"bizra session step\" then adds steps.\n\n" + receiptHelp,
+		Example: "  bizra keygen --out agent.key\n  bizra session open trip-1 --key agent.key",
+		RunE: signsSteps(func(cmd *cobra.Command, s *submission, id string) error {
+			p, err := client.Opening(id)
+			if err != nil {
+				return err
+			}
+			return s.submitOne(cmd.Context(), p)
+		})}
+	addSubmitFlags(c)
+	return c
+}
+
+func newSessionStepCommand() *cobra.Command {
+	c := &cobra.Command{Use: "step SESSION --key FILE", Short: "Submit a step of a session to the gates, as a signed proof", Args: takes("a session"),
+		Long: `step describes what an agent is about to do, signs that as a transition of the session, and submits it. It does not run anything.
+
+The region judges the step: first the scores that the agent claims, then the rules, FATE, the budget and the licence. FATE needs a
+complete description: --description, and either --command or --operation with --input.
+
+Work happens in the state computing. Without --to, step first leads the session there, with one proof for each state on the way. Earlier work
+then counts as validated. To record that it failed, or to end the session, use --to failed or --to terminated.
+
+` + receiptHelp,
+		Example: `  bizra session step s1 --key agent.key --command 'go test ./...' --description 'Run the tests'
+  bizra session step s1 --key agent.key --operation find_hotel --input Lisbon --description 'Find a room' \
+      --task analyze --tokens 1200 --wait attested
+  bizra session step s1 --key agent.key --command 'make train' --description 'Train a model' --resource gpu=2
+  bizra session step s1 --key agent.key --to failed`,
+		RunE: signsSteps(runSessionStep)}
+	c.Flags().SortFlags = false
+	c.Flags().String("description", "", "what the step is for")
+	c.Flags().String("command", "", "shell command of the step; its effects are derived from it")
+	c.Flags().String("operation", "", "name of the operation; it stays in the ledger for ever (default with --command: run_command)")
+	c.Flags().String("input", "", "what the operation works on")
+	c.Flags().String("type", "", "read, write, delete, send or execute (default: execute with --command or --effect, else read)")
+	c.Flags().StringArray("effect", nil, "`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
+	restrict(c, "task", c.Flags().String("task", "transform", "kind of task, which chooses the tier of the budget"), "it must be one of "+budget.TaskNames(),
+		func(name string) bool { _, ok := budget.ParseTask(name); return ok })
+	restrict(c, "tokens", c.Flags().Int64("tokens", 0, "tokens to charge to the budget"), "it must not be negative", atLeast[int64](0))
+	c.Flags().String("resource", "", "`NAME=UNITS` that the step needs a licence for, such as gpu=2")
+	restrict(c, "to", c.Flags().String("to", "", "take exactly one step, to this `state`"),
+		"it must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated",
+		func(name string) bool { to, ok := session.ParseState(name); return ok && to != session.Init })
+	addSubmitFlags(c)
+	return c
+}
+
+// signsSteps returns the RunE of a command that signs proofs for the session in its argument.
+func signsSteps(submit func(cmd *cobra.Command, s *submission, id string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		if _, err := need(cmd, "key", "name the agent's key file; `bizra keygen --out agent.key` creates one"); err != nil {
+			return err
+		}
+		s, err := newSubmission(cmd, "data.meta.description, or give data.meta.rationale", "--description", "data.operation_type", "--type", "its operation_type", "its --type",
+			"data.operation", "--operation", "data.input", "--input", "data.effects", "--effect", "data.use.tokens", "--tokens", "data.resource", "--resource",
+			"metadata.snr_score", "--snr", "metadata.ihsan_score", "--ihsan")
+		if err != nil {
+			return err
+		}
+		return cmp.Or(submit(cmd, s, args[0]), s.settle(cmd.Context()), s.verdict())
+	}
+}
+
+func runSessionStep(cmd *cobra.Command, s *submission, id string) error {
+	action, err := actionOf(cmd)
+	if err != nil {
+		return err
+	}
+	to, given := session.ParseState(textFlag(cmd, "to"))
+	if !given {
+		to = session.Computing
+		if err := s.leadToActive(cmd.Context(), id); err != nil || s.first != nil {
+			return err
+		}
+	}
+	if to != session.Computing && action.Operation == "" && action.Input == nil { // a change of state describes itself
+		move := client.Move()
+		action.Operation, action.Type, action.Input, action.Description = move.Operation, move.Type, move.Input, cmp.Or(action.Description, move.Description)
+	}
+	p, err := action.Transition(id, to)
+	if err != nil {
+		return err
+	}
+	return s.submitOne(cmd.Context(), p)
+}
+
+// leadToActive takes a session to the state in which work can begin. It ends at the first refusal.
+func (s *submission) leadToActive(ctx context.Context, id string) error {
+	found, err := s.region.Session(ctx, id)
+	if err != nil || len(found.Tips) != 1 { // signing the step says what is wrong
+		return nil //nolint:nilerr // see above
+	}
+	if s.person != nil {
+		s.person.brief = true
+		defer func() { s.person.brief = false }()
+	}
+	until := s.until
+	s.until = &waiting{} // a certificate of the last step also covers these
+	defer func() { s.until = until }()
+	for state, _ := session.ParseState(found.Tips[0].State); state != session.Active && s.first == nil; {
+		state, _ = state.Toward(session.Active)
+		p, err := client.Move().Transition(id, state)
+		if err == nil {
+			err = s.submitOne(ctx, p)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// actionOf returns the action that the command line describes.
+func actionOf(cmd *cobra.Command) (client.Action, error) {
+	a := client.Action{Operation: textFlag(cmd, "operation"), Type: "read", Description: textFlag(cmd, "description"), Task: textFlag(cmd, "task"), Tokens: int64Flag(cmd, "tokens")}
+	switch command, input := textFlag(cmd, "command"), textFlag(cmd, "input"); {
+	case command != "" && input != "":
+		return a, usagef("--command is the input of the step: leave out --input")
+	case command != "":
+		a.Operation, a.Type, a.Input = cmp.Or(a.Operation, "run_command"), "execute", map[string]string{"command": command}
+	case input != "":
+		a.Input = input
+	}
+	for _, text := range listFlag(cmd, "effect") {
+		parts := slices.Concat(strings.SplitN(text, ":", 3), []string{"", ""})
+		e := effect.Effect{Does: parts[0], What: parts[1], Where: parts[2]}
+		if err := e.Validate(); err != nil {
+			return a, usagef("--effect %q: write DOES:WHAT:WHERE, such as write:files:project: %w", text, err)
+		}
+		a.Type, a.Effects = "execute", append(a.Effects, e)
+	}
+	if a.Effects != nil && textFlag(cmd, "command") != "" {
+		return a, usagef("the effects of --command are derived from it: leave out --effect")
+	}
+	a.Type = cmp.Or(textFlag(cmd, "type"), a.Type)
+	if text := textFlag(cmd, "resource"); text != "" {
+		name, units, _ := strings.Cut(text, "=")
+		_, known := market.ParseResource(name)
+		n, err := strconv.ParseInt(units, 10, 64)
+		if !known || err != nil || n < 1 {
+			return a, usagef("--resource %q: write NAME=UNITS, such as gpu=2; NAME: %s", text, resourceNames())
+		}
+		a.Resource, a.Units = name, n
+	}
+	return a, nil
+}

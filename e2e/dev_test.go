@@ -1,0 +1,76 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestDev pastes the commands that `bizra dev` prints, before and after a restart. The folder's name needs quotes.
+func TestDev(t *testing.T) {
+	t.Parallel()
+	cfg := tourConfig{Dir: t.TempDir(), Log: t.Output(),
+		Env: []string{"HOME=" + t.TempDir(), "BIZRA_HOME=", "BIZRA_NODE=", "PATH=" + filepath.Dir(built.bizra) + string(os.PathListSeparator) + os.Getenv("PATH")}}
+	sh, err := newShell(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sh.close()
+	start := func(command string, ready ...string) *background {
+		t.Helper()
+		b, err := startBackground(t.Context(), sh, tourStep{Command: command, Want: append([]string{anyText}, ready...)}, cfg)
+		if err != nil {
+			if b != nil {
+				_ = b.stop() // the first error says more
+			}
+			t.Fatal(err)
+		}
+		return b
+	}
+	session := func(options string, meanwhile func()) (listening []string) {
+		dev := start(`bizra dev --voters 1 --dir ~/"my dev" `+options, "…Ctrl-C stops the federation.")
+		defer func() {
+			if err := dev.stop(); err != nil {
+				t.Error(err)
+			}
+		}()
+		commands := regexp.MustCompile(`(?m)^  ((?:export|bizra) (?:.*\\\n)*.*)$`).FindAllStringSubmatch(dev.output(), -1)
+		if len(commands) < 7 {
+			t.Fatalf("%d commands, want at least 7:\n%s", len(commands), dev.output())
+		}
+		for _, c := range commands {
+			if strings.HasPrefix(c[1], "bizra node --join") {
+				err = start(c[1], "This node is a member of region a…").stop()
+			} else {
+				err = sh.step(t.Context(), tourStep{Command: c[1]}, false)
+			}
+			if err != nil {
+				t.Fatalf("$ %s: %v", c[1], err)
+			}
+		}
+		meanwhile()
+		return regexp.MustCompile(`(?m)^listening .*`).FindAllString(dev.output(), -1)
+	}
+	prints := func(command, want string) {
+		t.Helper()
+		Await(t, command+" prints "+want, func(context.Context) error {
+			if out, _, err := sh.run(command); err != nil || !strings.Contains(out, want) {
+				return fmt.Errorf("%s: %w", out, err)
+			}
+			return nil
+		})
+	}
+	first := session("--http 127.0.0.1:0", func() { prints(`bizra dev --dir ~/"my dev"`, "already runs") })
+	second := session("--traffic", func() {
+		prints("bizra log", "example-trainer")
+		prints("bizra market licences", "globex")
+	})
+	if len(first) != 4 || !slices.Equal(first, second) {
+		t.Errorf("the nodes listened at\n%s\nand after the restart at\n%s", strings.Join(first, "\n"), strings.Join(second, "\n"))
+	}
+}

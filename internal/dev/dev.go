@@ -1,0 +1,198 @@
+// Package dev runs a whole federation in one process, for `bizra dev`. The nodes are the same as those of `bizra node`, and
+// connect over loopback. They keep their ports from one start to the next. The package also registers an agent with credits for the
+// user, and can run example agents. It does not create the federation.
+package dev
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+
+	"github.com/bizra/bizra/client"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/pci"
+)
+
+// Files that this package adds to the federation's folder.
+const (
+	FileAgentKey  = "agent.key" // key of the user's agent in the first region
+	FileMultiaddr = "multiaddr" // address of the first node
+	filePorts     = "ports.json"
+)
+
+const (
+	userOwner    = "you"
+	firstCredits = 1000 * market.Credit // of each owner
+	retriesMax   = 30                   // of a request; enough for several elections
+)
+
+// Market returns the rules of each region's market.
+func Market() *market.Rules {
+	r := &market.Rules{Supply: 1_000_000 * market.Credit}
+	r.Capacity[market.CPU], r.UnitPrice[market.CPU] = 1000, market.Credit/10
+	r.Capacity[market.GPU], r.UnitPrice[market.GPU] = 64, 2*market.Credit
+	return r
+}
+
+// Config configures a [Federation].
+type Config struct {
+	Dir      string // has the homes of the voters and the keys of the operators, as `bizra federation new` writes them
+	Document *federation.Document
+	// HTTP is HOST:PORT of the first node. The others take the next ports; with port 0, all take any free one. If it is "", the
+	// nodes listen where they did before, or else on the first free ports from 8420 on.
+	HTTP    string
+	Version string // of the program
+	Log     *slog.Logger
+}
+
+// Federation is a running federation.
+type Federation struct {
+	Nodes []*node.Node // in the order of the document
+
+	cfg     Config
+	clients map[string]*client.Client // by region
+}
+
+// Start starts all nodes. It returns when they are ready and the user's agent is registered.
+func Start(ctx context.Context, cfg Config) (*Federation, error) {
+	f := &Federation{cfg: cfg, clients: map[string]*client.Client{}}
+	err := f.startNodes(ctx)
+	if err == nil {
+		err = node.AwaitReady(ctx, f.Nodes...)
+	}
+	if err == nil {
+		_, err = f.register(ctx, cfg.Document.Regions[0].Name, "", userOwner, FileAgentKey)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// startNodes starts the voters. All join through the first one.
+func (f *Federation) startNodes(ctx context.Context) error {
+	first := filepath.Join(f.cfg.Dir, f.cfg.Document.Regions[0].Voters[0].Name)
+	if used, _ := home.InUse(first); used {
+		return fmt.Errorf("`bizra dev` already runs with the folder %s: use that one, or stop it, or name another folder with --dir", f.cfg.Dir)
+	}
+	plan, err := readPorts(filepath.Join(f.cfg.Dir, filePorts), f.cfg.HTTP)
+	if err != nil {
+		return err
+	}
+	for _, r := range f.cfg.Document.Regions {
+		var urls []string
+		operator, err := f.operatorKey(r.Name)
+		if err != nil {
+			return err
+		}
+		for _, v := range r.Voters {
+			own := filepath.Join(f.cfg.Dir, v.Name)
+			cfg := node.Config{Home: own, Version: f.cfg.Version, Activity: filepath.Join(own, home.FileActivity), Log: f.cfg.Log, OpenMembership: operator}
+			cfg.API.OpenEntries = true // these nodes are only for trying things out
+			if len(f.Nodes) > 0 {
+				cfg.Join = f.Nodes[0].Addresses()
+			}
+			n, err := plan.start(ctx, v.Name, cfg)
+			if err != nil {
+				return err
+			}
+			f.Nodes, urls = append(f.Nodes, n), append(urls, n.HTTPAddress())
+		}
+		if f.clients[r.Name], err = client.New(client.Config{URLs: urls, RetriesMax: retriesMax}); err != nil {
+			return err
+		}
+	}
+	return errors.Join(plan.save(), durable.Replace(filepath.Join(f.cfg.Dir, FileMultiaddr), []byte(f.Nodes[0].Addresses()[0]+"\n")))
+}
+
+// Close stops all nodes.
+func (f *Federation) Close() (err error) {
+	for _, c := range f.clients {
+		if c != nil {
+			c.Close()
+		}
+	}
+	for _, n := range f.Nodes {
+		err = errors.Join(err, n.Close())
+	}
+	return err
+}
+
+// FreeSession returns the id of a session that the first region does not have yet.
+func (f *Federation) FreeSession(ctx context.Context) (string, error) {
+	for n := 1; ; n++ {
+		id := fmt.Sprint("try-", n)
+		if _, err := f.clients[f.cfg.Document.Regions[0].Name].Session(ctx, id); errors.Is(err, client.ErrNotFound) {
+			return id, nil
+		} else if err != nil {
+			return "", err
+		}
+	}
+}
+
+// register returns the agent whose key is in a file of the federation's folder. At the first call, it creates the key, and the region's
+// operator registers the agent and grants credits to its owner. An empty id means the key's default id.
+func (f *Federation) register(ctx context.Context, region, id, owner, file string) (client.Sender, error) {
+	key, err := openKey(filepath.Join(f.cfg.Dir, file))
+	if err != nil {
+		return client.Sender{}, err
+	}
+	c, agent := f.clients[region], client.Sender{Key: key, AgentID: id}
+	if _, err := c.Agent(ctx, agent.ID()); !errors.Is(err, client.ErrNotFound) {
+		return agent, err
+	}
+	operator := client.Sender{AgentID: "operator"}
+	operator.Key, err = f.operatorKey(region)
+	if err == nil { // pay first, so that no registered agent lacks credits after a crash
+		err = act(ctx, c, operator, "market.pay", map[string]any{"to": owner, "amount_micro": int64(firstCredits)})
+	}
+	if err == nil {
+		err = act(ctx, c, operator, "agent.register", map[string]any{"agent_id": agent.ID(), "agent_type": pci.AgentPAT, "owner": owner,
+			"public_key": federation.Key(key.Public()).String()})
+	}
+	if err != nil {
+		return agent, fmt.Errorf("register agent %s in region %s: %w", agent.ID(), region, err)
+	}
+	return agent, nil
+}
+
+func (f *Federation) operatorKey(region string) (pci.Signer, error) {
+	return keyfile.Open(filepath.Join(f.cfg.Dir, "operators", region+".key"), nil)
+}
+
+// openKey reads a key file, or creates it.
+func openKey(path string) (pci.Signer, error) {
+	if key, err := keyfile.Open(path, nil); !errors.Is(err, fs.ErrNotExist) {
+		return key, err
+	}
+	key, err := pci.GenerateKey()
+	if err != nil {
+		return nil, err
+	}
+	return key, key.Save(path)
+}
+
+// act submits an action that needs no session. A refusal is an error.
+func act(ctx context.Context, c *client.Client, by client.Sender, action string, data map[string]any) error {
+	value, err := pci.FromGo(data)
+	if err != nil {
+		return err
+	}
+	proof, err := c.Complete(ctx, &client.Payload{Action: action, Data: value}, by)
+	if err != nil {
+		return err
+	}
+	receipt, err := c.Submit(ctx, proof.Submission())
+	if err != nil {
+		return err
+	}
+	return receipt.Err()
+}

@@ -1,0 +1,117 @@
+package dev
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/node"
+)
+
+// A new federation takes the first free ports from these on. They are the defaults of `bizra node`.
+const (
+	httpPortFirst = 8420
+	p2pPortFirst  = 4420
+	portsTriedMax = 1000
+)
+
+const loopback = "127.0.0.1"
+
+// addresses says where a node listens.
+type addresses struct {
+	Listen string `json:"listen"` // multiaddr without /p2p
+	HTTP   string `json:"http"`   // HOST:PORT
+}
+
+// portPlan chooses the addresses of the nodes, and keeps them in a file.
+type portPlan struct {
+	path string
+	kept map[string]addresses // by the node's name
+
+	httpHost string // "" if the user chose no HTTP address
+	httpPort int    // for the next node
+}
+
+func readPorts(path, http string) (*portPlan, error) {
+	p := &portPlan{path: path, kept: map[string]addresses{}}
+	if http != "" {
+		host, port, err := net.SplitHostPort(http)
+		if err == nil {
+			p.httpPort, err = strconv.Atoi(port)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("the HTTP address %q: %w", http, err)
+		}
+		if p.httpHost = host; host == "" {
+			p.httpHost = "0.0.0.0"
+		}
+	}
+	text, err := os.ReadFile(path) //nolint:gosec // in the folder that the user named
+	if err == nil {
+		err = json.Unmarshal(text, &p.kept)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) || p.kept == nil {
+		return nil, errors.Join(fmt.Errorf("%s cannot be read: delete it, and the nodes choose new ports", path), err)
+	}
+	return p, nil
+}
+
+// start starts a node at its addresses.
+func (p *portPlan) start(ctx context.Context, name string, cfg node.Config) (*node.Node, error) {
+	at, known := p.kept[name]
+	anyPort := p.httpHost != "" && p.httpPort == 0
+	switch {
+	case known:
+	case anyPort:
+		at.Listen = "/ip4/" + loopback + "/tcp/0"
+	default:
+		at = addresses{fmt.Sprintf("/ip4/%s/tcp/%d", loopback, freePort(p2pPortFirst)), net.JoinHostPort(loopback, strconv.Itoa(freePort(httpPortFirst)))}
+	}
+	if p.httpHost != "" {
+		at.HTTP = net.JoinHostPort(p.httpHost, strconv.Itoa(p.httpPort))
+		if !anyPort {
+			p.httpPort++
+		}
+	}
+	cfg.Listen, cfg.HTTP = []string{at.Listen}, at.HTTP
+	if !cfg.OnLoopback() { // a member reads every entry, so strangers may join only a federation of this machine
+		cfg.OpenMembership = nil
+	}
+	n, err := node.Start(ctx, cfg)
+	if err != nil && known && strings.Contains(err.Error(), "in use") {
+		return nil, fmt.Errorf("node %s needs %s and %s, and another program uses one of them: stop that program, or delete %s to get new ports (%w)", name, at.Listen, at.HTTP, p.path, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	at.Listen, _, _ = strings.Cut(n.Addresses()[0], "/p2p/")
+	// A later start without an HTTP address must not open a port to other machines.
+	_, port, _ := net.SplitHostPort(strings.TrimPrefix(n.HTTPAddress(), "http://"))
+	p.kept[name] = addresses{at.Listen, net.JoinHostPort(loopback, port)}
+	return n, nil
+}
+
+func (p *portPlan) save() error {
+	text, err := json.MarshalIndent(p.kept, "", "  ")
+	if err != nil {
+		return err
+	}
+	return durable.Replace(p.path, append(text, '\n'))
+}
+
+// freePort returns the first free TCP port of loopback from first on, or 0, which lets the system choose.
+func freePort(first int) int {
+	for port := first; port < first+portsTriedMax; port++ {
+		if l, err := net.Listen("tcp", net.JoinHostPort(loopback, strconv.Itoa(port))); err == nil && l.Close() == nil {
+			return port
+		}
+	}
+	return 0
+}
