@@ -90,7 +90,8 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 		}
 		cfg.started()
 	}
-	return w, w.Await(ctx, "every region to be founded and its nodes to be ready", w.allReady())
+	err = w.Await(ctx, "every region to be founded and its nodes to be ready", w.allReady())
+	return w, err
 }
 
 // documentOf returns the version of the federation document that a certificate names, or the newest if there is no such version.
