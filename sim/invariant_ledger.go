@@ -2,10 +2,13 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/store"
 )
 
 // survival checks that every acknowledged proof stays at its position in the region's ledger, also in copies.
@@ -36,6 +39,7 @@ func (s *survival) audit() error {
 			if err != nil {
 				return err
 			}
+			entries := ledger.View{Reader: &reusingReader{Reader: v.Ledger().Reader}}
 			for _, x := range list {
 				if x.index >= size {
 					if n == leader {
@@ -44,7 +48,7 @@ func (s *survival) audit() error {
 					continue
 				}
 				s.checks.Add(1)
-				if err := s.find(v, x); err != nil {
+				if err := s.find(v, entries, x); err != nil {
 					s.violated("entry %d of %s was acknowledged, but is lost from the ledger with %d entries at %s: %w", x.index, region, size, n.Name(), err)
 				}
 			}
@@ -55,9 +59,9 @@ func (s *survival) audit() error {
 
 // find returns an error unless a ledger has the entry of an acknowledged proof. The first time, it looks for the proof. Later, the
 // entry must be the same.
-func (s *survival) find(v *fsm.View, x acknowledged) error {
+func (s *survival) find(v *fsm.View, entries ledger.View, x acknowledged) error {
 	if entry, known := s.entries[x.digest]; known {
-		data, err := v.Ledger().Entry(x.index)
+		data, err := entries.Entry(x.index)
 		if err == nil && !bytes.Equal(data, entry) {
 			err = errors.New("another entry is there")
 		}
@@ -72,6 +76,23 @@ func (s *survival) find(v *fsm.View, x acknowledged) error {
 	}
 	s.entries[x.digest] = e.AppendCanonical(nil)
 	return nil
+}
+
+// reusingReader reads every value into the same buffer, so a value is valid until the next call of Get. The audit of 10,000 nodes
+// reads a million entries, and would otherwise leave gigabytes of garbage.
+type reusingReader struct {
+	store.Reader
+	upper, value []byte
+}
+
+func (r *reusingReader) Get(key []byte) ([]byte, error) {
+	missing := store.ErrNotFound
+	r.upper = append(append(r.upper[:0], key...), 0)
+	err := r.Scan(key, r.upper, func(_, value []byte) error {
+		r.value, missing = append(r.value[:0], value...), nil
+		return nil
+	})
+	return r.value, cmp.Or(err, missing)
 }
 
 // currentLeader returns the leader of a region if it has applied its whole log, or nil.

@@ -12,7 +12,7 @@ import (
 const (
 	collectAtPercent   = 400
 	memoryLeastBytes   = 4 << 30
-	memoryLedgersBytes = 128 << 20 // nodes share them
+	memoryLedgersBytes = 96 << 20 // nodes share them
 	memoryPerNodeBytes = 352 << 10
 	memoryPerCopyBytes = 10 << 10 // for each node and certificate
 )
