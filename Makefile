@@ -71,8 +71,9 @@ up: build ## Guard the agent CLIs of this user: build bizra, then run `bizra up`
 	@bin/bizra up $(UP_FLAGS)
 
 .PHONY: test
-test: ## Run the tests that need no processes and no real time (TEST_FLAGS=-count=1 runs unchanged ones again)
-	@echo "Compiling and testing. The first run downloads and compiles all dependencies, which takes some minutes."
+# The programs are built first, because that compiles most dependencies and shows its progress.
+test: build ## Run the tests that need no processes and no real time (TEST_FLAGS=-count=1 runs unchanged ones again)
+	@echo "Testing. Each package prints a line when it is done. All of them take a few minutes."
 	@GO='$(GO)' tools/test.sh unit -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
 .PHONY: test-e2e

@@ -39,8 +39,7 @@ run() { "$GO" test -vet off "$@"; }
 # shellcheck disable=SC2086 # $packages is a list
 case $tier in
 unit)
-	# The slowest package starts first, so that no processor is idle at the end.
-	run ./sim $packages -skip "$(names 'e2e|all')" "$@"
+	run $packages -skip "$(names 'e2e|all')" "$@"
 	;;
 e2e)
 	status=0
