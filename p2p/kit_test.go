@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sim/memnet"
+	"github.com/bizra/bizra/sim/memnet" //nolint:depguard // it imports nothing of ours, and testnet would be an import cycle
 )
 
 const (

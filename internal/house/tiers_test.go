@@ -21,7 +21,7 @@ import (
 // tiers asks tools/test.sh for the tier of each test, by folder and name.
 func tiers(t *testing.T, root string) map[string]map[string]string {
 	t.Helper()
-	list := exec.Command("bash", filepath.Join(root, "tools/test.sh"), "list")
+	list := exec.Command("bash", filepath.Join(root, "tools", "test.sh"), "list")
 	list.Stderr = os.Stderr
 	out, err := list.Output()
 	if err != nil {
@@ -134,7 +134,7 @@ func missorted(t *testing.T, root string) (findings []string) {
 			for at, text := range reached {
 				switch {
 				case unmarked && starts.MatchString(folder+" "+text) && !harmless.MatchString(text):
-					report("%s: %s calls %s in real time: mark it with //test:e2e", folder, test, text[:strings.Index(text, "(")])
+					report("%s: %s calls %s in real time: mark it with //test:e2e", folder, test, strings.Split(text, "(")[0])
 					unmarked = false
 				case polls.MatchString(text) && !patient.MatchString(text):
 					report("%s:%d: a test in real time waits for check.Patience, and no shorter", at.Filename, at.Line)
@@ -201,7 +201,7 @@ func neverRun(t *testing.T, root string) (findings []string) {
 	tagged := regexp.MustCompile(`(?m)^//go:build (\w+)$`)
 	for _, p := range files(t, root, `_test\.go$`) {
 		var needs []string
-		if tag := tagged.FindStringSubmatch(read(t, root, p)); tag != nil && tag[1] != "linux" && tag[1] != "unix" {
+		if tag := tagged.FindStringSubmatch(read(t, root, p)); len(tag) == 2 && tag[1] != "linux" && tag[1] != "unix" {
 			needs = append(needs, "-tags "+tag[1])
 		}
 		for _, module := range modules {
