@@ -237,7 +237,7 @@ func (t *table) verdict(r *Report) {
 	case r.Count(StatusNotChecked) > 0:
 		t.section("result", "%d promises held, %d %s; a longer run checks more", r.Count(StatusHeld), r.Count(StatusNotChecked), StatusNotChecked)
 	default:
-		t.section("result", "every promise held; %d proofs attested, %d bad ones refused", r.Proofs.Attested, r.Proofs.Refused)
+		t.section("result", "every promise held: %d proofs attested, %d bad ones refused", r.Proofs.Attested, r.Proofs.Refused)
 	}
 }
 
