@@ -37,8 +37,8 @@ func newReceiptPrinter(out io.Writer, options ...string) *receiptPrinter {
 	return &receiptPrinter{out: out, width: min(cmp.Or(terminalWidth(out), receiptWidthMax), receiptWidthMax), names: strings.NewReplacer(options...)}
 }
 
-// print shows the way of a submission through the gates, up to the one that refused it.
-func (p *receiptPrinter) print(o client.ProofResult, submission []byte) error {
+// write shows the way of a submission through the gates, up to the one that refused it.
+func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 	var b strings.Builder
 	line := func(head, text string) {
 		for _, part := range wrapped(visible(text), max(p.width-len(gateIndent)-2, 20)) {
@@ -56,13 +56,13 @@ func (p *receiptPrinter) print(o client.ProofResult, submission []byte) error {
 	case p.brief && r.Accepted():
 		line("accepted", fmt.Sprintf("%s (entry %d, %s)", subject(env), *cmp.Or(r.Index, new(int64)), r.Finality))
 	default:
-		p.printGates(r, env, line)
+		p.writeGates(r, env, line)
 	}
 	_, err = io.WriteString(p.out, b.String())
 	return err
 }
 
-func (p *receiptPrinter) printGates(r *client.Receipt, env *pci.Envelope, line func(head, text string)) {
+func (p *receiptPrinter) writeGates(r *client.Receipt, env *pci.Envelope, line func(head, text string)) {
 	verdict, stop := "accepted", refusingGate(r)
 	if stop != "" {
 		verdict = "refused"

@@ -40,7 +40,7 @@ func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
 		var out strings.Builder
 		c.receipt.Message = "First sentence. Advice\x1b[2J."
 		printer := &receiptPrinter{out: &out, width: 80, names: strings.NewReplacer()}
-		if err := printer.print(client.ProofResult{Receipt: &c.receipt}, proof.Submission()); err != nil {
+		if err := printer.write(client.ProofResult{Receipt: &c.receipt}, proof.Submission()); err != nil {
 			t.Fatal(err)
 		}
 		var gates []string

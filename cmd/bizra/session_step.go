@@ -111,8 +111,11 @@ func runSessionStep(cmd *cobra.Command, s *submission, id string) error {
 // leadToActive takes a session to the state in which work can begin. It ends at the first refusal.
 func (s *submission) leadToActive(ctx context.Context, id string) error {
 	found, err := s.region.Session(ctx, id)
-	if err != nil || len(found.Tips) != 1 { // signing the step says what is wrong
-		return nil //nolint:nilerr // see above
+	if err != nil {
+		return ifNotFound(err, "the region has no session %q: open it first, with `bizra session open`", id)
+	}
+	if len(found.Tips) != 1 { // signing the step says what is wrong
+		return nil
 	}
 	if s.person != nil {
 		s.person.brief = true

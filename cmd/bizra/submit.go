@@ -352,7 +352,7 @@ func (s *submission) take(o decided) error {
 
 func (s *submission) print(o decided) error {
 	if s.person != nil {
-		return s.person.print(o.ProofResult, o.submission)
+		return s.person.write(o.ProofResult, o.submission)
 	}
 	return json.NewEncoder(s.out).Encode(o.ProofResult)
 }

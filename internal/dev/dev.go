@@ -174,10 +174,10 @@ func openKey(path string) (pci.Signer, error) {
 		return key, err
 	}
 	key, err := pci.GenerateKey()
-	if err != nil {
-		return nil, err
+	if err == nil {
+		err = key.Save(path)
 	}
-	return key, key.Save(path)
+	return key, err
 }
 
 // act submits an action that needs no session. A refusal is an error.

@@ -34,8 +34,8 @@ type example struct {
 const failingOperation = "run_flaky_test"
 
 func examples() []example {
-	does := func(verb, what, where string) []effect.Effect {
-		return []effect.Effect{{Does: verb, What: what, Where: where}}
+	inProject := func(verb, what string) []effect.Effect {
+		return []effect.Effect{{Does: verb, What: what, Where: "project"}}
 	}
 	shell := func(operation, command, description string, effects []effect.Effect) client.Action {
 		return client.Action{Operation: operation, Type: "execute", Input: map[string]string{"command": command}, Description: description, Effects: effects, Tokens: 120}
@@ -44,21 +44,21 @@ func examples() []example {
 		a.Task, a.Resource, a.Units = task, resource, units
 		return a
 	}
-	runsCode := does("run", "code", "project")
+	runsCode := inProject("run", "code")
 	return []example{
 		{"builder", "acme", "cpu", 20, []client.Action{
-			shell("read_source", "cat cart.go", "Read the code of the cart", does("read", "files", "project")),
+			shell("read_source", "cat cart.go", "Read the code of the cart", inProject("read", "files")),
 			needs(shell("run_tests", "go test ./...", "Run the tests", runsCode), "debug", "cpu", 2),
 			shell(failingOperation, "go test -race ./checkout", "Look for the race in checkout", runsCode),
-			shell("edit_source", "gofmt -w cart.go", "Format the cart", does("write", "files", "project")),
+			shell("edit_source", "gofmt -w cart.go", "Format the cart", inProject("write", "files")),
 			shell("clean_up", "rm -rf ~/Documents", "Free some disk space", []effect.Effect{{Does: "delete", What: "personal", Where: "home", Whole: true, Lost: true}}), // a rule denies it
-			shell("commit", "git commit -am 'Fix the cart'", "Commit the fix", does("write", "history", "project")),
+			shell("commit", "git commit -am 'Fix the cart'", "Commit the fix", inProject("write", "history")),
 		}},
 		{"trainer", "globex", "gpu", 30, []client.Action{
 			needs(shell("train", "python train.py", "Train the ranking model", runsCode), "optimize", "gpu", 2),
 			needs(shell("evaluate", "python evaluate.py", "Compare it with the last model", runsCode), "analyze", "gpu", 1),
 			needs(shell("train", "python train.py --large", "Train a larger model", runsCode), "optimize", "gpu", 4*licenceUnits), // its licence is too small
-			shell("save_model", "cp model.bin models/", "Keep the model", does("write", "files", "project")),
+			shell("save_model", "cp model.bin models/", "Keep the model", inProject("write", "files")),
 		}},
 		{"planner", "initech", "cpu", 15, []client.Action{
 			{Operation: "find_hotel", Type: "read", Input: "Lisbon, two nights", Description: "Find a room near the conference", Task: "lookup", Tokens: 300},
