@@ -1,14 +1,18 @@
 package node
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/node/enroll"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -60,4 +64,31 @@ func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 	voter = startNode(t, dir)
 	defer closeNode(t, voter)
 	check.Eventually(t, check.Patience, "the voter knows the member", func() bool { return voter.access.Role(member.host.ID()) == p2p.Member })
+}
+
+// TestAMemberOfAnotherFederationIsTold: a federation that begins afresh keeps its name, but its old members can never follow it.
+//
+//test:e2e
+func TestAMemberOfAnotherFederationIsTold(t *testing.T) {
+	dir, fed := newHome(t)
+	voter := startNode(t, dir)
+	defer closeNode(t, voter)
+	awaitReady(t, voter)
+	old := testfed.New(1, 3).Document
+	for d, refused := range map[*federation.Document]bool{fed.Document: false, old: true} {
+		h, _, err := home.LockNew(t.TempDir())
+		if err != nil {
+			t.Fatal(err)
+		}
+		inv, err := p2p.SignInvitation(p2p.Invitation{Federation: d.Name, Region: "a", Node: h.NodeKey.Public(),
+			ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, fed.Operators["a"])
+		who := home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember, Enrolled: true}
+		if err := errors.Join(err, h.SaveMember(who, d, inv.Canonical()), h.Unlock()); err != nil {
+			t.Fatal(err)
+		}
+		check.Eventually(t, check.Patience, fmt.Sprint("the home is refused: ", refused), func() bool { // a slow answer lets it start
+			err := enroll.Run(t.Context(), h.Dir, enroll.Config{Addresses: voter.Addresses(), NewHost: p2p.NewHost, Log: voter.log})
+			return (err != nil) == refused && (err == nil || strings.Contains(err.Error(), "another federation"))
+		})
+	}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/userservice"
+	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
 )
 
@@ -374,7 +375,8 @@ func newDownCommand() *cobra.Command {
 		Long: `down stops the service and removes the hook from the settings of your agent CLIs. If nothing else changed in a settings
 file, the file is again as it was before, byte for byte.
 
-Your records and keys stay in ~/.bizra, and "bizra up" uses them again. --purge deletes them too.`,
+Your records and keys stay in ~/.bizra, and "bizra up" uses them again. --purge deletes them too, with the homes
+that "bizra node --join" has made there.`,
 		Example: `  bizra down
   bizra down --purge`,
 		RunE: runDown}
@@ -390,6 +392,9 @@ func runDown(cmd *cobra.Command, _ []string) error {
 	}
 	purge := boolFlag(cmd, "purge")
 	if purge {
+		if dir := enroll.Running(home.path(dirNodes)); dir != "" {
+			return fmt.Errorf("a node runs with the home %s, which --purge would delete: stop that `bizra node` first", tilde(dir))
+		}
 		unattended := fmt.Errorf("--purge deletes %v with all records and keys, and there is no terminal to ask you: confirm with --yes", home)
 		if agreed, err := agree(cmd, fmt.Sprintf("Delete %v with all records and keys?", home), unattended); err != nil || !agreed {
 			return err

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -58,9 +59,21 @@ func InDefaultHome(root string, cfg Config, use func(dir string) error) error {
 	return fmt.Errorf("%d nodes that joined this address run in %s: stop one, or name a new home with --home", homesMax, root)
 }
 
+// Running returns a home of [InDefaultHome] with which a node runs, or "".
+func Running(root string) string {
+	homes, _ := os.ReadDir(root) // there is none until a node has joined
+	for _, h := range homes {
+		dir := filepath.Join(root, h.Name())
+		if used, _ := home.InUse(dir); used { // no node runs in a folder that cannot be opened
+			return dir
+		}
+	}
+	return ""
+}
+
 func tail(id string) string { return id[len(id)-idTail:] }
 
-// Run makes dir the home of a member. If it is a home already, Run only uses the token to renew its invitation.
+// Run makes dir the home of a member. If it is a home already, Run only checks its federation, or uses the token to renew its invitation.
 func Run(ctx context.Context, dir string, cfg Config) (err error) {
 	if cfg.Token != nil && cfg.Pin == nil {
 		return errors.New("a token needs the digest of the federation document in --pin: copy the whole line that `bizra federation invite` printed")
@@ -70,7 +83,8 @@ func Run(ctx context.Context, dir string, cfg Config) (err error) {
 		return home.WithAdvice(dir, err)
 	}
 	defer func() { err = errors.Join(err, h.Unlock()) }()
-	if h.Identity.Role != "" && (cfg.Token == nil || h.Invitation == nil) {
+	hasNothingToAsk := h.Identity.Role != "" && (cfg.Token == nil || h.Invitation == nil)
+	if hasNothingToAsk && (!h.Identity.Enrolled || h.Document == nil || h.Votes()) {
 		return nil
 	}
 	// A member asks again with the token that it has used, because the first answer may have come from a liar. It can start without an answer.
@@ -81,6 +95,9 @@ func Run(ctx context.Context, dir string, cfg Config) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, a.host.Close()) }()
+	if hasNothingToAsk {
+		return a.checkFederation(ctx)
+	}
 	for deadline := time.Now().Add(patience); ; {
 		err := a.try(ctx)
 		switch {
@@ -136,6 +153,17 @@ func (a *applicant) try(ctx context.Context) error {
 	}
 	who := home.Identity{Version: 1, Name: joined.Region + "-" + tail(a.host.ID().String()), Region: joined.Region, Role: home.RoleMember, Enrolled: true}
 	return a.home.SaveMember(cmp.Or(a.home.Identity, who), d, inv.Canonical())
+}
+
+// checkFederation refuses a home that could never follow the peer, such as one from before `bizra dev` began afresh. A member must be
+// able to start while the peer is down, behind or ahead, so only another document of the same version counts.
+func (a *applicant) checkFederation(ctx context.Context) error {
+	own := a.home.Document
+	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Once: true, Logger: a.Log})
+	if err == nil && joined.Document.Version == own.Version && joined.Document.Digest() != own.Digest() {
+		return fmt.Errorf("%s belongs to another federation than the node at that address: name a new home with --home, or delete this one", a.home.Dir)
+	}
+	return nil
 }
 
 // proof signs the proof that uses the token, if there is one.

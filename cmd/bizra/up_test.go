@@ -1,0 +1,28 @@
+package main
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/node/home"
+)
+
+func TestPurgeLeavesARunningNodeAlone(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("BIZRA_HOME", t.TempDir())
+	user, err := openUserHome()
+	if err != nil {
+		t.Fatal(err)
+	}
+	running, _, err := home.LockNew(user.path(dirNodes, "joined-1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer running.Unlock()
+	var out strings.Builder
+	code := run(t.Context(), []string{"down", "--purge", "--yes"}, strings.NewReader(""), &out, &out)
+	if code == 0 || !strings.Contains(out.String(), "joined-1") || !exists(filepath.Join(running.Dir, home.FileNodeKey)) {
+		t.Errorf("exit code %d, want a refusal that names the home and keeps its key: %s", code, &out)
+	}
+}
