@@ -116,7 +116,9 @@ func TestJoinsThatAreRefused(t *testing.T) {
 	} {
 		r.want(pci.RejectRoleViolation, holder.Sign(action, data, ""))
 	}
-	r.want(pci.Success, r.join("token", "node")) // no refusal has used it up
+	r.want(pci.RejectIhsanBelowMin, r.join("token", "node", func(d *pci.Draft) { d.IhsanScore = 0.1 })) // an entry of a sender without conduct
+	r.want(pci.Success, r.join("token", "node"))                                                        // no refusal has used it up
+	r.checked()
 }
 
 func TestATokenIsForOneFederation(t *testing.T) {

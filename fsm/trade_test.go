@@ -518,6 +518,15 @@ func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
 	refused(alice.operator.Sign("market.pay", inMarket("to", "guest", "amount_micro", credit), ""))
 	r.want(pci.Success, alice.grant(credit)) // the thief cannot stop this
 
+	// A squatter can stop the first payment to an owner, until an operator does what the refusal says.
+	bob := &trader{r: r, agent: r.fed.Agent("bob", r.now), operator: alice.operator}
+	r.want(pci.Success, r.fed.Agent(bob.owner(), r.now).Sign("session.open", open("squatter"), ""))
+	if got := r.want(pci.RejectADLInvalidTx, bob.grant(credit)); !strings.Contains(got.Message(), "bizra agent revoke") {
+		t.Errorf("the refusal does not say how to free the name: %s", got.Message())
+	}
+	r.want(pci.Success, bob.operator.Sign("agent.revoke", inMarket("agent_id", bob.owner(), "reason", "squats"), ""))
+	r.want(pci.Success, bob.grant(credit))
+
 	register := func(key federation.Key) *pci.Envelope {
 		return alice.operator.Sign("agent.register", inMarket("agent_id", "guest", "agent_type", "PAT", "public_key", key.String(), "owner", guest.owner()), "")
 	}
