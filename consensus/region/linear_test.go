@@ -427,7 +427,7 @@ func (l *linearRun) agree() {
 // faulty causes one fault after another, of all kinds in turn, until the test has run long enough.
 func (l *linearRun) faulty(rng *rand.Rand) {
 	kinds := []string{"transfer", "leader speaks, hears nothing", "leader hears, speaks to nobody", "leader is alone", "one way to one follower", "leader crashes"}
-	limit := time.Now().Add(2*time.Minute + time.Duration(l.target)*3*time.Millisecond)
+	began, limit := time.Now(), 2*time.Minute+time.Duration(l.target)*3*time.Millisecond
 	for !l.stop.Load() {
 		rng.Shuffle(len(kinds), func(i, j int) { kinds[i], kinds[j] = kinds[j], kinds[i] })
 		for _, kind := range kinds {
@@ -438,7 +438,7 @@ func (l *linearRun) faulty(rng *rand.Rand) {
 		if l.decided.Load() >= int64(l.target) && l.leads.Load() > linearLeaderChanges && l.oneWay >= linearOneWayCuts {
 			return
 		}
-		if time.Now().After(limit) {
+		if check.TooSlow(time.Since(began), limit) { // otherwise, only the timeout of `go test` ends the run
 			l.c.t.Errorf("%d operations and %d changes of the leader so far, and the time is up", l.decided.Load(), l.leads.Load()-1)
 			return
 		}
