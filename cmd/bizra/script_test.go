@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/hook"
+	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testagent"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/home"
@@ -149,7 +150,7 @@ func field(ts *testscript.TestScript, neg bool, args []string) {
 
 type nodesOf struct{}
 
-const nodeReadyWithin = 60 * time.Second
+const nodeReadyWithin = check.Patience
 
 func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 && len(args) != 3 {

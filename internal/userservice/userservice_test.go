@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/internal/check"
 )
 
 const envLock = "USERSERVICE_TEST_LOCK"
@@ -91,7 +93,7 @@ func await(t *testing.T, s Service, before int) int {
 	t.Helper()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); <-tick.C {
+	for deadline := time.Now().Add(check.Patience); time.Now().Before(deadline); <-tick.C {
 		if pid := Running(s.LockFile); pid != 0 && pid != before {
 			return pid
 		}

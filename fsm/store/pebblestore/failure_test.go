@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/internal/check"
 )
 
 var errDisk = errors.New("the disk is gone")
@@ -75,7 +76,7 @@ func testFailure(t *testing.T, breaks func(errorfs.Op) bool) {
 		t.Fatal(err)
 	}
 	broken.Store(1)
-	for deadline := time.Now().Add(30 * time.Second); st.Err() == nil; {
+	for deadline := time.Now().Add(check.Patience); st.Err() == nil; {
 		if time.Now().After(deadline) {
 			t.Fatal("the store does not notice that its disk is gone")
 		}
