@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -120,6 +121,31 @@ func (c *Client) Agents(ctx context.Context, after string, limit int) (*Agents, 
 // Agent returns the region's record of an agent. The error matches [ErrNotFound] if there is none.
 func (c *Client) Agent(ctx context.Context, id string) (*AgentRecord, error) {
 	return get[AgentRecord](ctx, c, "read agent "+id, "/v1/agents/"+escape(id), nil)
+}
+
+// agentPagesMax limits the search of [Client.AgentOf].
+const agentPagesMax = 10
+
+// AgentOf returns the id under which the region has registered a key. It returns "" if the key is unknown, or if its id is not the
+// default one and not among the first ten pages of agents.
+func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
+	public := fmt.Sprintf("%x", key.Public())
+	if a, err := c.Agent(ctx, Sender{Key: key}.ID()); err == nil && a.PublicKey == public {
+		return a.AgentID, nil
+	} else if err != nil && !errors.Is(err, ErrNotFound) {
+		return "", err
+	}
+	for after, pages := "", 0; pages == 0 || after != "" && pages < agentPagesMax; pages++ {
+		page, err := c.Agents(ctx, after, PageItemsMax)
+		if err != nil {
+			return "", err
+		}
+		if i := slices.IndexFunc(page.Agents, func(a Agent) bool { return a.PublicKey == public }); i >= 0 {
+			return page.Agents[i].AgentID, nil
+		}
+		after = page.Next
+	}
+	return "", nil
 }
 
 // Policy returns the constitution in force, and the policy_hash to sign.

@@ -37,6 +37,7 @@ type Action struct {
 	Tokens   int64  // to charge to the budget
 	Resource string // compute resource that the action needs a licence for, such as gpu
 	Units    int64  // of that resource
+	Approval string // [Grant.Call] of a person's approval, if a rule requires one
 }
 
 // Transition returns the payload that takes a session to a state with this action. The state of a running action is computing.
@@ -52,6 +53,9 @@ func (a Action) data() map[string]any {
 	}
 	if a.Task != "" {
 		data["task"] = a.Task
+	}
+	if a.Approval != "" {
+		data["approval"] = a.Approval
 	}
 	if a.Tokens != 0 {
 		data["use"] = map[string]any{"tokens": a.Tokens}

@@ -67,7 +67,7 @@ func (d *demo) run() {
 	} {
 		tell("\n%d. %s  [%s]", i+1, s.title, since(began))
 		if s.do(); d.t.Failed() {
-			d.t.Fatalf("step %d has failed: %s", i+1, s.title)
+			d.t.Fatalf("step %d has failed: %s; `make demo DEMO_FLAGS=-v` shows the commands and the nodes' logs", i+1, s.title)
 		}
 	}
 	tell(`
@@ -223,9 +223,9 @@ func (d *demo) submitBadProofs() {
 		}
 		tell("   %-24s %s", code, why)
 	}
-	bare, harmful := d.step(refusedExit, "make release", ""), d.step(refusedExit, "rm -rf ~/Documents", "Clean up")
+	bare, harmful := d.step(refusedExit, "go vet ./...", ""), d.step(refusedExit, "rm -rf ~/Documents", "Clean up")
 	if bare.Fate == nil || harmful.Ruling == nil {
-		d.t.Fatalf("the receipts are %+v and %+v, want refusals by FATE and by a rule", bare, harmful)
+		d.t.Fatalf("the reasons are %s and %s, want refusals by FATE and by a rule", bare.Reason, harmful.Reason)
 	}
 	tell("   %-24s it does not say what it is for, so FATE is %.3f", bare.Code, bare.Fate.Composite)
 	tell("   %-24s `rm -rf ~/Documents` breaks the rule %s", harmful.Code, harmful.Ruling.Rule)

@@ -191,7 +191,7 @@ func (r *Region) end() {
 		if n.run != nil {
 			n.end()
 		}
-		if r.t.Failed() && n.Runs > 0 {
+		if r.t.Failed() && n.Runs > 0 && (!*narrate || *showCommands) { // in `make demo`, the logs would hide the failure
 			r.t.Logf("the log of %s ends:\n%s", n.Name, n.logTail(30))
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -55,7 +56,9 @@ this machine can read the entries, and any node on it can join as a member.`,
 }
 
 func runDev(cmd *cobra.Command, _ []string) (err error) {
-	cfg := dev.Config{Dir: textFlag(cmd, "dir"), HTTP: textFlag(cmd, "http"), Version: programVersion(), Log: newLogger(cmd, logLevel(cmd))}
+	var level slog.LevelVar
+	level.Set(logLevel(cmd))
+	cfg := dev.Config{Dir: textFlag(cmd, "dir"), HTTP: textFlag(cmd, "http"), Version: programVersion(), Log: newLogger(cmd, &level)}
 	if cfg.Dir == "" {
 		user, err := os.UserHomeDir()
 		if err != nil {
@@ -76,7 +79,14 @@ func runDev(cmd *cobra.Command, _ []string) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, f.Close()) }()
+	defer func() {
+		if !cmd.Flags().Changed("log") {
+			level.Set(slog.LevelError + 1) // the nodes that still run would complain about those that have stopped
+		}
+		if err = errors.Join(err, f.Close()); err == nil && !asJSON(cmd) {
+			note(cmd, "Stopped. The data stay in %s.", tilde(cfg.Dir))
+		}
+	}()
 	if err := greet(cmd, f, cfg); err != nil {
 		return err
 	}
@@ -134,13 +144,14 @@ func greet(cmd *cobra.Command, f *dev.Federation, cfg dev.Config) error {
 	if err != nil || asJSON(cmd) {
 		return err
 	}
+	file := func(name ...string) string { return pathWord(filepath.Join(cfg.Dir, filepath.Join(name...))) }
 	regions, wait, agents := len(cfg.Document.Regions), " --wait attested", "Add --traffic for example agents."
 	if regions == 1 {
 		wait = ""
 	}
 	join := "bizra node --join " + f.Nodes[0].Addresses()[0]
 	if !staysHere(cfg.HTTP) { // membership is closed
-		join = "bizra federation invite --operator-key " + shellPath(cfg.Dir, dirOperators, "a.key")
+		join = "bizra federation invite --operator-key " + file(dirOperators, "a.key")
 	}
 	if boolFlag(cmd, "traffic") {
 		agents = "Example agents are at work: `bizra log` lists their calls."
@@ -164,15 +175,6 @@ Join it as a peer, in a third terminal:
 The key of region a's operator is %[10]s.
 %[11]s Ctrl-C stops the federation.
 `, words.Count(regions, "region", "regions"), words.Count(len(f.Nodes)/regions, "voter", "voters"), tilde(cfg.Dir), f.Nodes[0].HTTPAddress(), session,
-		shellPath(cfg.Dir, dev.FileAgentKey), wait, shellPath(cfg.Dir, home.FileDocument), join, shellPath(cfg.Dir, dirOperators, "a.key"), agents)
+		file(dev.FileAgentKey), wait, file(home.FileDocument), join, file(dirOperators, "a.key"), agents)
 	return err
-}
-
-// shellPath returns a path as one word of a command that users copy.
-func shellPath(parts ...string) string {
-	path := filepath.Join(parts...)
-	if rest, inHome := strings.CutPrefix(tilde(path), "~/"); inHome {
-		return "~/" + words.Shell(rest)
-	}
-	return words.Shell(path)
 }

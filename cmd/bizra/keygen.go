@@ -37,6 +37,9 @@ keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) 
 			if err := saveKey(key, out); err != nil {
 				return err
 			}
+			if terminalWidth(cmd.OutOrStdout()) > 0 && !asJSON(cmd) {
+				note(cmd, "Wrote the secret key to %s. Its public key is:", out)
+			}
 			return showPublic(cmd, out, key)
 		}}
 	c.Flags().String("out", "", "file for the new key; it must not exist")

@@ -52,7 +52,7 @@ func trade(cmd *cobra.Command, c *client.Client, action string, data map[string]
 	if err != nil {
 		return err
 	}
-	r, err := act(cmd.Context(), c, signer, action, data, nil)
+	r, err := act(cmd.Context(), c, identified(cmd.Context(), c, signer), action, data, nil)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func newMarketIssueCommand() *cobra.Command {
 			}
 			price, _ := creditsFlag(cmd, "price")
 			return trade(cmd, c, "market.issue", map[string]any{"resource": args[0], "quantity": units, "price_micro": price}, func(t *client.Trade) string {
-				return fmt.Sprintf("licence %d for %d units of %s is bought for %s credits and priced at %s", *cmp.Or(t.Licence, new(int64)), units, args[0], credits(t.Paid), credits(price))
+				return fmt.Sprintf("licence %d for %d units of %s: paid %s credits, and anybody may now buy it for %s", *cmp.Or(t.Licence, new(int64)), units, args[0], credits(t.Paid), credits(price))
 			})
 		})}))
 }
@@ -116,7 +116,7 @@ func newMarketBuyCommand() *cobra.Command {
 				return err
 			}
 			return trade(cmd, c, "market.buy", map[string]any{"licence": number, "limit_micro": limit, "price_micro": price}, func(t *client.Trade) string {
-				return fmt.Sprintf("licence %d is bought for %s credits and priced at %s", number, credits(t.Paid), credits(price))
+				return fmt.Sprintf("licence %d: paid %s credits, and anybody may now buy it for %s", number, credits(t.Paid), credits(price))
 			})
 		})
 	addCreditsFlag(neededPrice(c), "limit", "maximum of `credits` to pay for it (default: its current price)")

@@ -115,6 +115,6 @@ func greetMember(cmd *cobra.Command, n *node.Node, dir string) error {
 		if url := n.HTTPAddress(); url != "" {
 			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra peers --node %[1]s\n\n", words.Shell(url))
 		}
-		fmt.Fprintln(w, "Ctrl-C stops it. The same command starts it again.")
+		fmt.Fprintln(w, "Ctrl-C stops it. The same command starts it again, with the same identity and ledger.")
 	})
 }

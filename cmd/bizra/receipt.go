@@ -54,7 +54,7 @@ func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 	case r == nil || err != nil:
 		line("refused", cmp.Or(o.Err(), err).Error())
 	case p.brief && r.Accepted():
-		line("accepted", fmt.Sprintf("%s (entry %d, %s)", subject(env), *cmp.Or(r.Index, new(int64)), r.Finality))
+		line("accepted", fmt.Sprintf("%s (entry %d)", subject(env), *cmp.Or(r.Index, new(int64))))
 	default:
 		p.writeGates(r, env, line)
 	}

@@ -3,9 +3,13 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -14,6 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/pci"
 )
 
 const receiptHelp = `In a terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one line of JSON. The exit code is 3 if
@@ -49,6 +54,7 @@ then counts as validated. To record that it failed, or to end the session, use -
   bizra session step s1 --key agent.key --operation find_hotel --input Lisbon --description 'Find a room' \
       --task analyze --tokens 1200 --wait attested
   bizra session step s1 --key agent.key --command 'make train' --description 'Train a model' --resource gpu=2
+  bizra session step s1 --key agent.key --command 'npm publish' --description 'Release 1.2' --approver-key operators/a.key
   bizra session step s1 --key agent.key --to failed`,
 		RunE: signsSteps(runSessionStep)}
 	c.Flags().SortFlags = false
@@ -62,6 +68,7 @@ then counts as validated. To record that it failed, or to end the session, use -
 		func(name string) bool { _, ok := budget.ParseTask(name); return ok })
 	restrict(c, "tokens", c.Flags().Int64("tokens", 0, "tokens to charge to the budget"), "it must not be negative", atLeast[int64](0))
 	c.Flags().String("resource", "", "`NAME=UNITS` that the step needs a licence for, such as gpu=2")
+	c.Flags().String("approver-key", "", "key `file` of an operator or approver who approves this step once, if a rule asks for a person")
 	restrict(c, "to", c.Flags().String("to", "", "take exactly one step, to this `state`"),
 		"it must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated",
 		func(name string) bool { to, ok := session.ParseState(name); return ok && to != session.Init })
@@ -75,7 +82,9 @@ func signsSteps(submit func(cmd *cobra.Command, s *submission, id string) error)
 		if _, err := need(cmd, "key", "name the agent's key file; `bizra keygen --out agent.key` creates one"); err != nil {
 			return err
 		}
-		s, err := newSubmission(cmd, "data.meta.description, or give data.meta.rationale", "--description", "data.operation_type", "--type", "its operation_type", "its --type",
+		s, err := newSubmission(cmd, "data.meta.description, or give data.meta.rationale", "--description", "An operator, or an approver of the agent's owner, can approve the call with approval.grant; then repeat the call with its id in data.approval.",
+			"To approve it, repeat the command with --approver-key and the key file of an operator; `bizra dev` prints where its operator's key is.",
+			"data.operation_type", "--type", "its operation_type", "its --type",
 			"data.operation", "--operation", "data.input", "--input", "data.effects", "--effect", "data.use.tokens", "--tokens", "data.resource", "--resource",
 			"metadata.snr_score", "--snr", "metadata.ihsan_score", "--ihsan")
 		if err != nil {
@@ -101,11 +110,48 @@ func runSessionStep(cmd *cobra.Command, s *submission, id string) error {
 		move := client.Move()
 		action.Operation, action.Type, action.Input, action.Description = move.Operation, move.Type, move.Input, cmp.Or(action.Description, move.Description)
 	}
+	if textFlag(cmd, "approver-key") != "" {
+		if action.Approval, err = s.approve(cmd, action, id); err != nil {
+			return err
+		}
+	}
 	p, err := action.Transition(id, to)
 	if err != nil {
 		return err
 	}
 	return s.submitOne(cmd.Context(), p)
+}
+
+const stepApprovalLasts = 5 * time.Minute // longer than the clocks of client and region may differ
+
+// approve signs and submits an approval of an action, for one use. It returns the id of the approved call.
+func (s *submission) approve(cmd *cobra.Command, a client.Action, id string) (call string, err error) {
+	key, err := openKey(cmd, "approver-key", "")
+	if err != nil {
+		return "", err
+	}
+	known, err := s.region.Context(cmd.Context())
+	if err != nil {
+		return "", err
+	}
+	p, err := a.Transition(id, session.Computing)
+	if err == nil {
+		p, err = p.DeriveEffects(known.Labels)
+	}
+	if err != nil {
+		return "", err
+	}
+	approver := identified(cmd.Context(), s.region, client.Sender{Key: key})
+	if approver.AgentID == "" {
+		approver = operatorSigner(key)
+	}
+	grant := client.Grant{Call: fmt.Sprintf("%x", sha256.Sum256([]byte(rand.Text()))), AgentID: s.signer.ID(), Effects: effect.Read(pci.ReadObject(p.Data)),
+		Until: time.Now().Add(stepApprovalLasts), Once: true}
+	r, err := s.region.Approve(cmd.Context(), grant, approver)
+	if err == nil && !r.Accepted() {
+		err = fmt.Errorf("the approval was %w: %w", errRefused, r.Err())
+	}
+	return grant.Call, err
 }
 
 // leadToActive takes a session to the state in which work can begin. It ends at the first refusal.

@@ -67,7 +67,7 @@ func addSubmitFlags(c *cobra.Command) {
 
 func addSignerFlags(c *cobra.Command) {
 	c.Flags().String("key", "", "key file to sign with")
-	c.Flags().String("agent-id", "", "sender.agent_id, as the agent was registered (default: agent- and the first 16 digits of the public key)")
+	c.Flags().String("agent-id", "", "sender.agent_id, as the agent was registered (default: the id that the region has for the key; for a new key, agent- and its first 16 digits)")
 	restrict(c, "agent-type", c.Flags().String("agent-type", pci.AgentPAT, "sender.agent_type: PAT for an agent that works for a person, SAT for one that works for the system"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
 	addScoreFlags(c)
 }
@@ -89,6 +89,14 @@ func signerOf(cmd *cobra.Command) (s client.Sender, err error) {
 		s.Key, err = openKey(cmd, "key", "")
 	}
 	return s, err
+}
+
+// identified gives a signer without an id the one that the region has for its key. If the region does not say, the default id stays.
+func identified(ctx context.Context, c *client.Client, s client.Sender) client.Sender {
+	if s.Key != nil && s.AgentID == "" {
+		s.AgentID, _ = c.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
+	}
+	return s
 }
 
 func runSubmit(cmd *cobra.Command, args []string) (err error) {
@@ -425,6 +433,8 @@ func newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
 	default:
 		s.region, err = dialChecked(cmd)
 	}
-	s.to = s.region
+	if s.to = s.region; err == nil && (!s.signOnly || s.context == nil) {
+		s.signer = identified(cmd.Context(), s.region, s.signer)
+	}
 	return s, err
 }

@@ -63,6 +63,7 @@ func (t *table) fit(width int) {
 		i := slices.Index(names, name)
 		value := t.rows[len(t.rows)-1][i]
 		switch {
+		case !t.grows && !slices.ContainsFunc(t.rows[1:], func(row []string) bool { return row[i] != "" }): // an empty column says nothing
 		case !t.grows && value != "" && slices.Contains(t.shared, name) && !slices.ContainsFunc(t.rows[1:], func(row []string) bool { return row[i] != value }):
 			t.same = append(t.same, strings.ToLower(name)+" "+value)
 		case lineWidth(t.widths)+len(columnGap)+wanted[i] <= width:

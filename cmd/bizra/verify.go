@@ -75,11 +75,14 @@ func verifyCommands(bundle string, doc *federation.Document, node string) []stri
 	return []string{"bizra federation show --json" + node + " > " + file, verify + file}
 }
 
-// findDocument returns a file with a document in the current folder, in the user's home or one level below them, or "".
+// findDocument returns a file with a document in the current folder, in bizra's home, in the folder of `bizra dev` or one level below them, or "".
 func findDocument(doc *federation.Document) string {
 	dirs := []string{"."}
 	if h, err := openUserHome(); err == nil {
 		dirs = append(dirs, string(h))
+	}
+	if user, err := os.UserHomeDir(); err == nil {
+		dirs = append(dirs, filepath.Join(user, devDirInHome))
 	}
 	for _, dir := range dirs {
 		below, _ := fs.Glob(os.DirFS(dir), "*/"+home.FileDocument) // the pattern is valid

@@ -120,7 +120,7 @@ func (t *table) times(r *Report) {
 	}
 	t.linef("")
 	const row = "%-18s %9s %7s %7s %7s %7s %10s %6s"
-	t.linef(row, "ms of virtual time", "count", "p50", "p90", "p99", "max", "limit p99", "ratio")
+	t.linef(row, "ms of virtual time", "count", "p50", "p90", "p99", "max", "least p99", "ratio")
 	for _, x := range r.Timings {
 		limit, ratio := "–", "–"
 		if x.Limit != (Quantiles{}) {
@@ -134,6 +134,7 @@ func (t *table) times(r *Report) {
 	for _, x := range r.Timings {
 		t.wrap("", fmt.Sprintf("%s: %s", x.Name, x.What))
 	}
+	t.wrap("", "least p99: what the latency of the network alone costs; ratio: p99 divided by that")
 }
 
 // ms formats milliseconds.
@@ -151,8 +152,8 @@ func (t *table) spread(r *Report) {
 		t.section("spread", "no certificates")
 		return
 	}
-	t.section("spread", "%s of %d pairs of a certificate and a node within %.2f × the direct latency + 10 ms", percent(s.WithinPart), s.Pairs, s.WithinFactor)
-	t.wrap(indent, t.p.Sprintf("%d of %d pairs with a limit below 80 ms took 100 ms or longer; in %d more the certificate never arrived", s.NearLate, s.NearPairs, s.Missing))
+	t.section("spread", "%s of %d deliveries of a certificate took at most %.2f × the direct latency + 10 ms", percent(s.WithinPart), s.Pairs, s.WithinFactor)
+	t.wrap(indent, t.p.Sprintf("%d of the %d deliveries over less than 80 ms of distance took 100 ms or longer; certificates that never reached a node: %d", s.NearLate, s.NearPairs, s.Missing))
 	x := r.Traffic
 	t.section("traffic", "per node: %.0f messages, %s; per certificate: %.2f copies per node, %.2f duplicates per delivery", x.MessagesPerNode,
 		size(int64(x.BytesPerNode)), x.CopiesPerNodeCertificate, x.DuplicatesPerDelivery)
