@@ -70,6 +70,9 @@ uninstall: ## Remove what `make install` installed
 up: build ## Guard the agent CLIs of this user: build bizra, then run `bizra up` (UP_FLAGS=--observe denies nothing)
 	@bin/bizra up $(UP_FLAGS)
 
+# The tests that block a commit draw the same random cases at every run, so only a change can make them fail. `make test-all` draws new ones.
+test test-e2e: export RAPID_SEED ?= 1
+
 .PHONY: test
 # The programs are built first, because that compiles most dependencies and shows its progress.
 test: build ## Run the tests that need no processes and no real time (TEST_FLAGS=-count=1 runs unchanged ones again)

@@ -136,7 +136,7 @@ func TestCompleteFromNode(t *testing.T) {
 		{`{"action":"session.transition","data":{"session":"s","to":"active"}}`, "", "", "is over"},
 		{`{"action":"session.branch","data":{"session":"s","name":"b"}}`, tip(headHash) + "," + tip(policyHash), "", "2 tips: set state_hash to"},
 		{`{"action":"session.transition","data":{"session":"s"},"state_hash":"` + policyHash + `"}`, "", policyHash, ""},
-		{`{"action":"session.transition","data":{"session":"gone"}}`, "", "", "HTTP 404"},
+		{`{"action":"session.transition","data":{"session":"gone"}}`, "", "", "open it first"},
 		{`{"action":"session.transition","data":{}}`, "", "", "data.session"},
 	} {
 		tips = x.tips

@@ -42,7 +42,7 @@ func TestGiniFollowsTheDefinition(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		// A small range gives many equal values.
 		largest := rapid.SampledFrom([]int64{3, 1000, ValueMax}).Draw(t, "largest")
-		size := rapid.SampledFrom([]int{0, 1, 2, 10, 60, 400}).Draw(t, "size")
+		size := rapid.SampledFrom([]int{0, 1, 2, 10, 60, 400, groupMax + 1}).Draw(t, "size")
 		removals := rapid.SampledFrom([]int{20, 50, 90}).Draw(t, "removals in 100")
 		r := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 0))
 		var values []int64
@@ -52,6 +52,7 @@ func TestGiniFollowsTheDefinition(t *testing.T) {
 		slices.Sort(values)
 		o := valuesOf(values)
 		for range 300 {
+			most = max(most, len(values))
 			if len(values) > 0 && r.IntN(100) < removals {
 				i := r.IntN(len(values))
 				if !o.remove(values[i]) {
@@ -71,7 +72,6 @@ func TestGiniFollowsTheDefinition(t *testing.T) {
 		if o.remove(largest + 1) {
 			t.Fatal("removed what is not there")
 		}
-		most = max(most, len(values))
 		if g, err := GiniOf(values); err != nil || g != o.gini || g != dumbGini(values) {
 			t.Fatalf("GiniOf: %+v, %v; the values say %+v, the definition %+v", g, err, o.gini, dumbGini(values))
 		}
