@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/internal/check"
 )
 
 // counted counts reads that reach the store.
@@ -24,8 +25,7 @@ func (c *counted) Get(key []byte) ([]byte, error) {
 
 // TestHotIsExact reads and commits more random keys than the cache holds, and compares it with the store.
 func TestHotIsExact(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := check.Seed(t)
 	r := rand.New(rand.NewPCG(seed, 1))
 	st := store.NewMemory()
 	under := &counted{Getter: st}

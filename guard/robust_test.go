@@ -30,8 +30,7 @@ func commands(t testing.TB) []string {
 
 // TestCutAndJoined examines random combinations of pieces of commands.
 func TestCutAndJoined(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := check.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	all := commands(t)
 	g := guard.New(guard.Config{})

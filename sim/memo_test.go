@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/internal/testfed"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
@@ -41,8 +42,7 @@ func forge(r *rand.Rand, b []byte) []byte {
 
 func seeded(t *testing.T) *rand.Rand {
 	t.Helper()
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := check.Seed(t)
 	return rand.New(rand.NewPCG(seed, 0))
 }
 

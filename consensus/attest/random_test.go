@@ -5,11 +5,11 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/internal/check"
 )
 
 // chance runs a world at random: first a phase with faults, then one in which the network heals.
@@ -249,8 +249,7 @@ func (c *chance) attested() {
 // No two certificates may contradict each other, and no honest region may sign contradicting checkpoints. After the network heals,
 // everything must be certified.
 func TestSafetyAndProgress(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := check.Seed(t)
 	total := map[string]int{}
 	certificates := 0
 	for run := range uint64(12) {
@@ -289,8 +288,7 @@ func TestSafetyAndProgress(t *testing.T) {
 // TestMoreThanAThirdContradict: 2q−N liars can get two contradicting certificates. The search of the test above must find them, which
 // shows that it works.
 func TestMoreThanAThirdContradict(t *testing.T) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
+	seed := check.Seed(t)
 	const worlds = 100
 	for run := range uint64(worlds) {
 		c := newChance(t, seed+run, 4, 1, "a", "d")

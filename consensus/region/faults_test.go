@@ -4,34 +4,26 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/internal/check"
 )
 
 // TestRandomFaults runs a region of five with crashes, cuts (also in one direction), leadership transfers and resets, while
 // clients propose and read. No acknowledged proof may be lost or applied twice. All replicas must end with the same ledger. A
 // read must return everything that was acknowledged before it.
 //
-// BIZRA_SEED repeats a run. With virtual time, most of it is the same, but not all.
+// RAPID_SEED repeats a run. With virtual time, most of it is the same, but not all.
 func TestRandomFaults(t *testing.T) {
-	seeds := []uint64{rand.Uint64(), rand.Uint64()}
-	if text := os.Getenv("BIZRA_SEED"); text != "" {
-		seed, err := strconv.ParseUint(text, 10, 64)
-		if err != nil {
-			t.Fatal(err)
-		}
-		seeds = []uint64{seed}
-	}
-	for _, seed := range seeds {
+	first := check.Seed(t)
+	for _, seed := range []uint64{first, first + 1} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Logf("BIZRA_SEED=%d", seed)
 			synctest.Test(t, func(t *testing.T) { randomFaults(t, seed) })
 		})
 	}

@@ -337,7 +337,7 @@ func (l *linearRun) show(session string) {
 // TestLinearizable runs a real region (libp2p, bolt or raft-wal, Pebble) with leader failures and partitions, also in one
 // direction. 16 clients step and read the same sessions. Then porcupine looks for an order that explains their results.
 //
-// BIZRA_SEED repeats the random choices. BIZRA_OPERATIONS sets the number of operations: `make soak` uses 200,000. The faults
+// RAPID_SEED repeats the random choices. BIZRA_OPERATIONS sets the number of operations: `make soak` uses 200,000. The faults
 // take some time whatever the clients do, so without it the clients pause, and leave the processors to other tests.
 func TestLinearizable(t *testing.T) {
 	target, pause := linearOperations, linearPause
@@ -348,7 +348,7 @@ func TestLinearizable(t *testing.T) {
 		}
 		target, pause = n, 0
 	}
-	seed := seedFrom(t)
+	seed := check.Seed(t)
 	l := newLinearRun(t, target)
 	l.pause = pause
 	callers := make([]*caller, linearClients)
@@ -378,18 +378,6 @@ func TestLinearizable(t *testing.T) {
 		t.Error("that was too little: the test does not test")
 	}
 	l.agree()
-}
-
-func seedFrom(t *testing.T) uint64 {
-	seed := rand.Uint64()
-	if text := os.Getenv("BIZRA_SEED"); text != "" {
-		var err error
-		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("BIZRA_SEED=%d", seed)
-	return seed
 }
 
 // agree waits until all replicas have the same ledger. None may have stopped.
@@ -493,7 +481,7 @@ func (l *linearRun) fault(rng *rand.Rand, kind string) {
 
 // The check must detect a region in which any node answers reads.
 func TestStaleReadsAreFoundOut(t *testing.T) {
-	seed := seedFrom(t)
+	seed := check.Seed(t)
 	l := newLinearRun(t, 0)
 	l.stale = true
 	callers := make([]*caller, 4)

@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/internal/check"
 	"github.com/bizra/bizra/pci"
 )
 
 // TestNoProofIsForgotten: no timer wakes the queue, so each event must start the next step. Senders arrive in bursts, send bad
 // proofs and give up, and commits take different times. All others must get an answer at the first attempt.
 func TestNoProofIsForgotten(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := check.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	raw := proofsOf("agent", batchProofsMax+1)
 	for range 30 {

@@ -3,6 +3,8 @@ package federation
 import (
 	"math/rand/v2"
 	"testing"
+
+	"github.com/bizra/bizra/internal/check"
 )
 
 // dumbQuorum counts up to the least number of regions above two thirds of n.
@@ -55,8 +57,7 @@ func TestQuorumsMeet(t *testing.T) {
 
 // TestRandomQuorumsMeet checks in 50,000 random cases that two quorums share an honest region.
 func TestRandomQuorumsMeet(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := check.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 1))
 	split := 0 // cases in which both quorums had liars
 	for range 50_000 {

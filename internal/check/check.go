@@ -3,6 +3,9 @@ package check
 
 import (
 	"errors"
+	"math/rand/v2"
+	"os"
+	"strconv"
 	"testing"
 	"time"
 
@@ -51,4 +54,15 @@ func Count(t testing.TB, counter prometheus.Collector) float64 {
 		t.Fatalf("read a counter: %v, %v", families, err)
 	}
 	return families[0].GetMetric()[0].GetCounter().GetValue()
+}
+
+// Seed returns the seed of a random test and logs it. It is $RAPID_SEED, as for the property tests, or else a new one.
+func Seed(t testing.TB) uint64 {
+	t.Helper()
+	seed, err := strconv.ParseUint(os.Getenv("RAPID_SEED"), 0, 64)
+	if err != nil {
+		seed = rand.Uint64() //nolint:gosec // not a secret
+	}
+	t.Logf("RAPID_SEED=%d repeats this test", seed)
+	return seed
 }
