@@ -59,6 +59,9 @@ func (s *Server) hashTile(r *http.Request, a args) (*reply, error) {
 	if err != nil {
 		return nil, err
 	}
+	if t.L < 0 { // an encoded slash leads here, past the role that entries need
+		return nil, failf(http.StatusNotFound, "Entries are at /tile/entries/<number>, without encoded slashes.")
+	}
 	return s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) { return tileReply(v, t, cacheForEver) })
 }
 

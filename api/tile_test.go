@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/api"
+	"github.com/bizra/bizra/api/access"
 	"github.com/bizra/bizra/client"
 	"github.com/bizra/bizra/consensus/certificate"
 	"github.com/bizra/bizra/internal/testfed"
@@ -286,4 +287,26 @@ func (s slow) Write(b []byte) (int, error) {
 		<-s.block
 	}
 	return s.ResponseWriter.Write(b)
+}
+
+// TestEncodedPathsReadNoEntries: an encoded slash selects the route of the hashes, which needs a lower role than that of the entries.
+func TestEncodedPathsReadNoEntries(t *testing.T) {
+	withTokens, secrets := withRoles(t)
+	for who, c := range map[string]struct {
+		cfg     api.Config
+		headers []string
+	}{
+		"nobody, at a node with reader keys": {readers(), nil},
+		"the role agent":                     {withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]}},
+	} {
+		s, _ := newServer(t, &fake{covers: 40}, c.cfg)
+		if w := call(s, "GET", "/tile/0/000.p/8", "", c.headers...); w.Code != http.StatusOK {
+			t.Fatalf("%s: the hashes have status %d, want 200", who, w.Code)
+		}
+		for _, path := range []string{"/tile/entries/000.p/8", "/tile/entries%2F000.p/8", "/tile/entries%2f000.p%2F8", "/tile/%65ntries/000.p/8", "/tile/%65ntries%2F000.p/8"} {
+			if w := call(s, "GET", path, "", c.headers...); w.Code == http.StatusOK {
+				t.Errorf("%s reads %d bytes at %s", who, w.Body.Len(), path)
+			}
+		}
+	}
 }
