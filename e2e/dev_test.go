@@ -45,9 +45,9 @@ func TestDev(t *testing.T) {
 		}
 		for _, c := range commands {
 			if strings.HasPrefix(c[1], "bizra node --join") {
-				err = start(c[1], "This node is a member of region a…").stop()
+				err = start(c[1], withoutDeadlines("This node is a member of region a…")).stop()
 			} else {
-				err = sh.step(t.Context(), tourStep{Command: c[1]}, false)
+				err = sh.step(t.Context(), tourStep{Command: withoutDeadlines(c[1])}, false)
 			}
 			if err != nil {
 				t.Fatalf("$ %s: %v", c[1], err)

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -28,6 +29,11 @@ event PreToolUse t2 'rm -rf ~/Documents'
 func TestTours(t *testing.T) {
 	newReader(t).follow(readTour(t, "docs/hooks.md"), 8)
 	newReader(t).follow(readTour(t, "docs/log.md"), 10)
+}
+
+// withoutDeadlines lets the commands of a document wait as long as a test does. A new member may also report before it has caught up.
+func withoutDeadlines(text string) string {
+	return strings.NewReplacer(" --wait ", fmt.Sprintf(" --wait-timeout %v --wait ", Patience), "This node is a member of region", "This node is … region").Replace(text)
 }
 
 // reader is somebody with an empty home and a fresh clone, who follows documents.

@@ -30,7 +30,7 @@ func TestReadme(t *testing.T) {
 		}
 		readme = strings.Replace(readme, command, instead, 1)
 	}
-	r.follow(readme, 13)
-	r.follow(readTour(t, "docs/tour.md"), 20)
+	r.follow(withoutDeadlines(readme), 13)
+	r.follow(withoutDeadlines(readTour(t, "docs/tour.md")), 20)
 	r.follow(agentAtWork, 4)
 }

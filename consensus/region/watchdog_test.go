@@ -47,6 +47,7 @@ func TestWatchdogOfASuspendedProcess(t *testing.T) {
 	}
 	c := exec.Command(os.Args[0], "-test.run=^TestWatchdogOfASuspendedProcess$")
 	c.Env = append(os.Environ(), child+"=1")
+	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // otherwise it gets SIGHUP if the shell that started the tests ends during the pause
 	in, err := c.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
