@@ -32,6 +32,10 @@ const (
 	behindMax    = time.Minute // above this, a region's record counts as behind
 	silentAfter  = 30 * time.Second
 	diskLowTimes = 4 // warn if less than this multiple of the minimum free space is left
+
+	// A region gossips a digest every 30 s for each 25 regions of its federation.
+	regionsPerDigestInterval = 25
+	digestsMissedMax         = 3
 )
 
 // problems lists everything that needs a person, the most urgent first.
@@ -176,8 +180,12 @@ func (s *regionView) federationProblems() (list []Problem) {
 
 // quiet reports whether a region is not connected and has sent nothing recently.
 func (s *regionView) quiet(r *client.RegionStatus) bool {
+	limit := silentAfter
+	if s.Role == client.RoleMember { // it may have no connection abroad, and then hears of a region only by its digests
+		limit *= time.Duration(digestsMissedMax * (1 + len(s.Regions)/regionsPerDigestInterval))
+	}
 	for _, text := range []string{r.Heard, s.Started} { // a node that has just started may not have received anything yet
-		if at, err := time.Parse(time.RFC3339, text); err == nil && s.at.Sub(at) <= silentAfter {
+		if at, err := time.Parse(time.RFC3339, text); err == nil && s.at.Sub(at) <= limit {
 			return false
 		}
 	}

@@ -60,6 +60,8 @@ func TestNoFalseAlarm(t *testing.T) {
 		{"without a leader", client.Status{Role: client.RoleVoter}, "No machine leads region a"},
 		{"just started", client.Status{Role: client.RoleMember, Ready: true, Started: now, Regions: other}, ""},
 		{"started long ago", client.Status{Role: client.RoleMember, Ready: true, Started: "2026-01-02T03:04:05Z", Regions: other}, "Region b does not answer"},
+		{"a member between two digests", client.Status{Role: client.RoleMember, Ready: true, Started: "2026-01-02T03:04:05Z",
+			Regions: []client.RegionStatus{{Region: "b", Heard: time.Now().Add(-31 * time.Second).Format(time.RFC3339)}}}, ""},
 		{"a new voter is down", client.Status{Role: client.RoleMember, Ready: true, Voters: []client.VoterStatus{{Name: "a-4", Suffrage: client.SuffrageAwaited, Detail: "x"}}},
 			"a-4 is not a voter yet"},
 	} {
