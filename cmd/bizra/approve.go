@@ -99,7 +99,7 @@ that the SSH agent asks you each time.`,
 	return c
 }
 
-// waitingCall returns the waiting call that has an id, or one of whose later attempts has it.
+// waitingCall returns a waiting call by its id, or by the id of a later attempt.
 func waitingCall(h *hook.Home, id string) (*hook.Waiting, error) {
 	w, missing := h.WaitingCall(id)
 	if missing == nil {

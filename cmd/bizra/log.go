@@ -142,7 +142,7 @@ func noteNoCalls(cmd *cobra.Command) {
 	note(cmd, "%s", text)
 }
 
-// noteSource tells a person who has calls on this machine that $BIZRA_NODE chose others.
+// noteSource says that the calls come from $BIZRA_NODE, if this machine also has a log of its own.
 func noteSource(cmd *cobra.Command) {
 	nodes := namedNodes(cmd)
 	if len(nodes) == 0 || cmd.Flags().Changed("node") || asJSON(cmd) || terminalWidth(cmd.OutOrStdout()) == 0 {

@@ -42,7 +42,9 @@ func printMarket(w io.Writer, m *client.Market) {
 	fmt.Fprintf(w, "holders\t%d, who declare %s credits\n", m.Holders, credits(m.Declared))
 	fmt.Fprintf(w, "Gini\t%s (limit %s after each epoch, alert at %s)\n", share(m.Gini), share(m.GiniLimit), share(m.GiniAlert))
 	fmt.Fprintf(w, "epochs\t%d settled, the next with the first proof after %s\n", m.Epoch, m.NextEpoch)
-	fmt.Fprintf(w, "newcomer\ta first licence always passes the Gini limit at a price from %s to %s credits\n", credits(m.Newcomer.Least), credits(m.Newcomer.Sure))
+	if m.Holders > 0 { // otherwise any price passes
+		fmt.Fprintf(w, "newcomer\ta first licence always passes the Gini limit at a price from %s to %s credits\n", credits(m.Newcomer.Least), credits(m.Newcomer.Sure))
+	}
 	fmt.Fprintf(w, "as of\t%s\n", m.LogTime)
 	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS A UNIT")
 	for _, r := range m.Resources {

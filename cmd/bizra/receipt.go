@@ -106,7 +106,7 @@ func subject(env *pci.Envelope) string {
 	return env.Payload.Action
 }
 
-// The gates of a receipt. The first one stands for all whose refusals make no entry.
+// The gates of a receipt. gateProof covers all checks whose refusals make no entry.
 const (
 	gateProof   = "proof"
 	gateClaims  = "claims"
