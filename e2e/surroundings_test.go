@@ -30,7 +30,7 @@ func wrapped(t *testing.T, line string) string {
 // Raft would stop. Without a reader, SIGPIPE could kill the node.
 func TestALogThatNobodyReads(t *testing.T) {
 	t.Parallel()
-	for name, reader := range map[string]string{"hangs": "while kill -0 $$ 2>/dev/null; do sleep 1; done", "gone": "exec true"} {
+	for name, reader := range map[string]string{"hangs": "exec sleep 300", "gone": "exec true"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := Found(t, Options{Binary: wrapped(t, `exec "$BIZRA" "$@" 2> >(`+reader+` >/dev/null)`), Flags: []string{"--log", "debug"}})
