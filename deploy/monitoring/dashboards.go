@@ -55,7 +55,7 @@ func systemHealth() board {
 			queries: []query{{`sum by (region) (bizra_raft_leading{region=~"$region"})`, "{{region}}"}}},
 		{title: "Nodes that cannot serve", question: "How many nodes are down, or wait for others?", unit: units.Short, now: true, limits: above(1),
 			queries: []query{{`count(up{job="bizra", region=~"$region"} == 0 or bizra_node_ready{region=~"$region"} == 0) or vector(0)`, "nodes"}}},
-		{title: "Availability", question: "Which share of the proofs got a decision, accepted or refused? The aim is 99 %.", unit: units.PercentUnit, now: true, limits: below(0.99),
+		{title: "Availability", question: "Which share of the proofs got a decision, accepted or refused? An alert fires below 99 %.", unit: units.PercentUnit, now: true, limits: below(0.99),
 			queries: []query{{`sum by (region) (rate(bizra_http_proofs_total{region=~"$region", code!="UNDECIDED"}[$__range]))
   / sum by (region) (rate(bizra_http_proofs_total{region=~"$region"}[$__range]))`, "{{region}}"}}},
 		{title: "Alerts", question: "How many alerts fire now? Each has a link to the steps that end it.", unit: units.Short, now: true, limits: above(1),
@@ -88,7 +88,7 @@ func systemHealth() board {
 
 func governance() board {
 	return board{name: "governance", title: "bizra: Governance", about: "What do the rules refuse, and do all nodes follow the same rules?", panels: []panel{
-		{title: "FATE pass rate", question: "Which share of the steps passes the FATE check? The aim is 99 %. `bizra log --denied` shows what was refused.", unit: units.PercentUnit, now: true, limits: below(0.99),
+		{title: "FATE pass rate", question: "Which share of the steps passes the FATE check? An alert fires below 99 %. `bizra log --denied` shows what was refused.", unit: units.PercentUnit, now: true, limits: below(0.99),
 			queries: []query{{`1 - sum by (region) (rate(bizra_fsm_proofs_total{region=~"$region", code="REJECT_FATE_VIOLATION"}[$__range]))
   / sum by (region) (rate(bizra_fsm_layer_seconds_count{region=~"$region", layer="fate"}[$__range]))`, "{{region}}"}}},
 		{title: "Limited agents", question: "How many agents does the circuit breaker restrain? `bizra agent show ID` gives the reason.", unit: units.Short, now: true, limits: above(1),
