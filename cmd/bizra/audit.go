@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -21,7 +20,7 @@ import (
 const auditRetriesMax = 12
 
 func newAuditCommand() *cobra.Command {
-	c := &cobra.Command{Use: "audit --from URL|DIR", Short: "Check a region's whole ledger from outside: execute every entry again", Args: takes(),
+	c := &cobra.Command{Use: "audit [--node URL | --backup DIR]", Short: "Check a region's whole ledger from outside: execute every entry again", Args: takes(),
 		Long: `audit reads a region's whole ledger from a node or a backup. It checks that every entry is in the certified tree and that
 its proof is signed, and executes the entry again. At each certificate, it compares the root, the state, the time and
 the signatures. If something is wrong, it names the entry, tile or certificate. In a backup, it also counts the texts that are
@@ -33,11 +32,12 @@ To read entries from a node, you need a reader token ("bizra token"), unless eve
 continues where this one ended, even after an interruption.
 
 Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
-		Example: `  bizra audit --from /backup/eu --federation federation.json
-  bizra audit --from http://127.0.0.1:8420 --federation federation.json --dir audit-eu
-  bizra audit --from http://10.0.0.7:8420 --federation federation.json --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
+		Example: `  bizra audit --backup /backup/eu --federation federation.json
+  bizra audit --node http://127.0.0.1:8420 --federation federation.json --dir audit-eu
+  bizra audit --node http://10.0.0.7:8420 --federation federation.json --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
 		RunE: runAudit}
-	c.Flags().StringSlice("from", nil, "URL of a node, or of several nodes of one region, separated by commas; or the directory of a backup (default: $BIZRA_NODE)")
+	addNodeFlag(c)
+	addBackupFlag(c)
 	c.Flags().String("federation", "", "federation document that you trust (file)")
 	c.Flags().String("dir", "", "folder for the progress of the audit; the next audit continues there")
 	addTokenFlag(c)
@@ -62,24 +62,14 @@ type auditReport struct {
 }
 
 func runAudit(cmd *cobra.Command, _ []string) (err error) {
-	urls := listFlag(cmd, "from")
-	if len(urls) == 0 {
-		urls = namedNodes(cmd)
-	}
-	if len(urls) == 0 {
-		return usagef("--from is missing: give the URL of a node of the region, or the directory of a backup")
-	}
 	cfg := audit.Config{Token: tokenOf(cmd)}
 	if cfg.Document, err = trustedDocument(cmd); err != nil {
 		return err
 	}
-	if len(urls) == 1 && exists(urls[0]) {
-		cfg.Source = backup.Dir(urls[0])
+	if dir := textFlag(cmd, "backup"); dir != "" {
+		cfg.Source = backup.Dir(dir)
 	} else {
-		if !strings.Contains(urls[0], "://") {
-			return usagef("--from %q: it must be the directory of a backup, or a URL such as %s", urls[0], nodeDefault)
-		}
-		source, err := dialAudited(cmd, urls)
+		source, err := dialAudited(cmd)
 		if err != nil {
 			return err
 		}
@@ -94,7 +84,11 @@ func runAudit(cmd *cobra.Command, _ []string) (err error) {
 }
 
 // dialAudited returns a client that waits while a node restarts. It fails soon if no node listens at all, which suggests a wrong address.
-func dialAudited(cmd *cobra.Command, urls []string) (*client.Client, error) {
+func dialAudited(cmd *cobra.Command) (*client.Client, error) {
+	urls, err := targets(cmd)
+	if err != nil {
+		return nil, err
+	}
 	cfg := client.Config{URLs: urls, RetriesMax: max(readRetriesMax, len(urls)), Stale: true, UserAgent: userAgent(), Token: os.Getenv(tokenVariable), OnPause: sayOnce(cmd)}
 	first, err := client.New(cfg)
 	if err != nil {
@@ -102,7 +96,7 @@ func dialAudited(cmd *cobra.Command, urls []string) (*client.Client, error) {
 	}
 	defer first.Close()
 	if _, err := first.Status(cmd.Context()); unreached(err) {
-		return nil, fmt.Errorf("no node answers at %s: check the address, or name another node with --from (%w)", strings.Join(urls, ", "), err)
+		return nil, err
 	}
 	cfg.RetriesMax = auditRetriesMax
 	return client.New(cfg)

@@ -28,7 +28,7 @@ func newBackupCommand() *cobra.Command {
 texts beside proofs. It checks everything against the newest certificate before it writes it. Run it again to copy what
 is new, and to erase texts that were erased in the region. You can interrupt it at any moment.
 
-Any tool can copy the directory to other storage. "bizra audit --from DIR" checks it, and "bizra restore"
+Any tool can copy the directory to other storage. "bizra audit --backup DIR" checks it, and "bizra restore"
 makes a node from it.
 
 Reading entries needs a reader key unless they are public ("bizra node --reader").
@@ -68,6 +68,12 @@ func runBackup(cmd *cobra.Command, _ []string) (err error) {
 	}
 	return backup.Repeat(cmd.Context(), every, func() error { return backupOnce(cmd, job) },
 		func(err error) { note(cmd, "this backup failed; the next one starts in %v: %v", every, err) })
+}
+
+// addBackupFlag adds --backup, for commands that read a ledger from a node or from a backup.
+func addBackupFlag(c *cobra.Command) {
+	restrict(c, "backup", c.Flags().String("backup", "", "directory of a backup to read instead of a node"), "it must be the directory of a backup, without --node",
+		func(dir string) bool { return exists(dir) && !c.Flags().Changed("node") })
 }
 
 // backupOnce updates the backup and prints the result.

@@ -94,7 +94,7 @@ document. With --session, it proves the session's last entry. It also proves the
 	readFlags(c)
 	c.Flags().String("session", "", "save the state of this session instead of a proof")
 	c.Flags().String("call", "", "save the proof of this call of \"bizra log\"")
-	c.Flags().String("from", "", "directory of a backup to read instead of a node")
+	addBackupFlag(c)
 	c.Flags().String("out", "", "file to write (default: standard output)")
 	c.Flags().Bool("texts", false, "add the texts of the proof")
 	c.Flags().String("key", "", "key file of the agent that signed the entry (default: the keys of this machine's agents)")
@@ -108,7 +108,7 @@ document. With --session, it proves the session's last entry. It also proves the
 // checkCommands returns the commands that check a saved bundle against the federation document of its source.
 func checkCommands(cmd *cobra.Command, path string) (commands []string, warning string) {
 	var doc *federation.Document // stays nil after an error, which only makes the advice less precise
-	if from := textFlag(cmd, "from"); from != "" {
+	if from := textFlag(cmd, "backup"); from != "" {
 		if doc, _ = backup.Dir(from).Document(cmd.Context()); doc != nil && findDocument(doc) == "" {
 			return []string{"bizra verify " + words.Shell(path) + " --federation " + words.Path(backup.Dir(from).DocumentPath(doc))}, sameSource
 		}
@@ -195,9 +195,9 @@ func (w *waiting) await(ctx context.Context, c *client.Client, r *client.Receipt
 }
 
 func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
-	if from := textFlag(cmd, "from"); from != "" {
+	if from := textFlag(cmd, "backup"); from != "" {
 		if len(args) == 0 || cmd.Flags().Changed("texts") || cmd.Flags().Changed("wait") || cmd.Flags().Changed("root") {
-			return nil, usagef("--from: a backup has only bundles of proofs: name a digest, and leave out --call, --session, --root, --texts and --wait")
+			return nil, usagef("--backup: a backup has only bundles of proofs: name a digest, and leave out --call, --session, --root, --texts and --wait")
 		}
 		return backup.Dir(from).Bundle(cmd.Context(), args[0])
 	}

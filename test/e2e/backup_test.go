@@ -82,7 +82,7 @@ func TestRegionIsRestoredFromABackup(t *testing.T) {
 
 	// The first generation's backup can be continued, because the region lost nothing that is in it.
 	back(survivor)
-	r.MustBizra("audit", "--from", dir, "--federation", now)
+	r.MustBizra("audit", "--backup", dir, "--federation", now)
 	checkDisks(t, r, voters, append(before, after.Acked()...))
 }
 

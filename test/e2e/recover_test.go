@@ -66,7 +66,7 @@ func TestRegionIsRecovered(t *testing.T) {
 	r.MustBizra("verify", bundle, "--federation", old)
 	now := filepath.Join(survivor.Home, "federation.json")
 	checkGeneration(t, r, survivor, now, record.Acked()[3], record.Acked()[record.Len()-1])
-	r.MustBizra("audit", "--from", survivor.Ready.HTTP, "--federation", now, "--dir", filepath.Join(r.Dir, "audit"))
+	r.MustBizra("audit", "--node", survivor.Ready.HTTP, "--federation", now, "--dir", filepath.Join(r.Dir, "audit"))
 	checkDisks(t, r, voters, record.Acked())
 
 	// Recover again, this time from a voter that was added.
@@ -239,5 +239,5 @@ func TestLostRegionContinuesItsLedger(t *testing.T) {
 	awaitFinality(t, a.Agent("buyer", &workload.Record{}, a.Voters...), workload.OpenStep("a", "with-c"), Patience, nil)
 	recovered(t, "The other regions readmit it, and it continues its ledger", time.Since(began))
 	checkGeneration(t, c, survivor, next, before[0], record.Acked()[record.Len()-1])
-	c.MustBizra("audit", "--from", survivor.Ready.HTTP, "--federation", next, "--dir", filepath.Join(c.Dir, "audit"))
+	c.MustBizra("audit", "--node", survivor.Ready.HTTP, "--federation", next, "--dir", filepath.Join(c.Dir, "audit"))
 }

@@ -101,7 +101,7 @@ func TestReadersLearnOfARestore(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.MustBizra("backup", "--node", node.Ready.HTTP, "--out", filepath.Join(r.Dir, name)) // waits for the certificate
-		r.MustBizra("audit", "--from", address)
+		r.MustBizra("audit", "--node", address)
 		status, err := node.Status(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -56,8 +56,8 @@ func TestEveryKeyIsRotated(t *testing.T) {
 
 	backup := filepath.Join(a.Dir, "backup")
 	a.MustBizra("backup", "--node", node.Ready.HTTP, "--out", backup, "--federation", a.Document)
-	a.MustBizra("audit", "--from", backup, "--federation", a.Document)
-	a.MustBizra("audit", "--from", backup, "--federation", second)
+	a.MustBizra("audit", "--backup", backup, "--federation", a.Document)
+	a.MustBizra("audit", "--backup", backup, "--federation", second)
 	bundle := filepath.Join(a.Dir, "bundle.json")
 	a.MustBizra("bundle", record.Acked()[0].Receipt.Digest, "--node", node.Ready.HTTP, "--out", bundle)
 	for _, document := range []string{a.Document, second} {
