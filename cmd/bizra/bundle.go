@@ -140,7 +140,7 @@ func withTexts(cmd *cobra.Command, b *certificate.Bundle) ([]byte, error) {
 }
 
 func addWaitTimeout(c *cobra.Command) {
-	restrict(c, "wait-timeout", c.Flags().Duration("wait-timeout", waitDefault, "how long to wait; for the root, "+waitRootDefault.String()+" unless it is given"), fmt.Sprintf("it must be above 0 and at most %v", waitMax), between(1, waitMax))
+	restrict(c, "timeout", c.Flags().Duration("timeout", waitDefault, "how long to wait; for the root, "+waitRootDefault.String()+" unless it is given"), fmt.Sprintf("it must be above 0 and at most %v", waitMax), between(1, waitMax))
 }
 
 // addWaitFlags adds the flags for commands that submit proofs.
@@ -164,10 +164,10 @@ func waitOf(cmd *cobra.Command) *waiting {
 }
 
 func waitTimeout(cmd *cobra.Command, root bool) time.Duration {
-	if root && !cmd.Flags().Changed("wait-timeout") {
+	if root && !cmd.Flags().Changed("timeout") {
 		return waitRootDefault
 	}
-	return durationFlag(cmd, "wait-timeout")
+	return durationFlag(cmd, "timeout")
 }
 
 // waits reports whether the command waits for more than the commit.

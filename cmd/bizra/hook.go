@@ -120,9 +120,9 @@ func newHookModeCommand() *cobra.Command {
 }
 
 func newHookFlushCommand() *cobra.Command {
-	c := &cobra.Command{Use: "flush", Short: "Submit the waiting records", Args: takes(), Example: "  bizra hook flush --within 1m",
+	c := &cobra.Command{Use: "flush", Short: "Submit the waiting records", Args: takes(), Example: "  bizra hook flush --timeout 1m",
 		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, _ []string) error {
-			ctx, cancel := patiently(cmd, durationFlag(cmd, "within"))
+			ctx, cancel := patiently(cmd, durationFlag(cmd, "timeout"))
 			defer cancel()
 			n, err := h.Flush(ctx)
 			if err != nil {
@@ -130,7 +130,7 @@ func newHookFlushCommand() *cobra.Command {
 			}
 			return showf(cmd, map[string]int{"submitted": n}, "every record is submitted\n")
 		})}
-	c.Flags().Duration("within", time.Minute, "time limit")
+	c.Flags().Duration("timeout", time.Minute, "how long to wait")
 	return c
 }
 

@@ -42,7 +42,7 @@ A step without state_hash builds on the step of its session before it in the inp
 in one request. If one is refused, it signs the later ones again, on the last accepted step. --sign-only signs them as if all
 were accepted. Submit its output within two minutes.
 
-With --wait attested, submit prints a receipt once a quorum of the regions has signed the entry, or after --wait-timeout.
+With --wait attested, submit prints a receipt once a quorum of the regions has signed the entry, or after --timeout.
 In a tree of federations, --wait root waits until anchors lead from the entry to the root.
 
 The exit code is 3 if a proof was refused, and 1 if a proof was left undecided or was not attested in time.`,

@@ -274,7 +274,7 @@ func (d *demo) continueWithout() {
 		d.t.Errorf("cosigned by %v, want b and c without the liar", cosigners)
 	}
 	tell("   Region a: attested after %s. Any three of four regions are a quorum.", took)
-	if r := d.receiptsIn(d.submit(1, d.d.Voters[0], opening("later"), "--wait", "attested", "--wait-timeout", unattestedFor.String()))[0]; r.Finality != client.FinalityCommitted {
+	if r := d.receiptsIn(d.submit(1, d.d.Voters[0], opening("later"), "--wait", "attested", "--timeout", unattestedFor.String()))[0]; r.Finality != client.FinalityCommitted {
 		d.t.Errorf("a proof in region d is %s, want committed", r.Finality)
 	}
 	tell("   Region d: committed and no more. No region votes for it.")

@@ -27,7 +27,7 @@ func TestTree(t *testing.T) {
 	key, _ := us.Key("agent")
 	open := func(session, wait string) (r client.Receipt) {
 		t.Helper()
-		out := us.MustBizra("session", "open", session, "--key", key, "--wait", wait, "--wait-timeout", Patience.String(), "--node", us.Voters[0].Ready.HTTP, "--json")
+		out := us.MustBizra("session", "open", session, "--key", key, "--wait", wait, "--timeout", Patience.String(), "--node", us.Voters[0].Ready.HTTP, "--json")
 		if err := json.Unmarshal([]byte(out), &r); err != nil || r.Finality != wait {
 			t.Fatalf("open session %s: %s (%v), want the finality %s", session, out, err, wait)
 		}
@@ -51,7 +51,7 @@ func TestTree(t *testing.T) {
 	for i := range 3 { // each gets a certificate of its own
 		gap = append(gap, open(fmt.Sprint("gap-", i), client.FinalityAttested))
 	}
-	if _, stderr, code := us.Bizra("bundle", gap[0].Digest, "--key", key, "--root", "--wait-timeout", "1s", "--node", us.Voters[0].Ready.HTTP); code != 1 {
+	if _, stderr, code := us.Bizra("bundle", gap[0].Digest, "--key", key, "--root", "--timeout", "1s", "--node", us.Voters[0].Ready.HTTP); code != 1 {
 		t.Fatalf("a bundle through a dead parent: exit code %d, want 1: %s", code, stderr)
 	}
 
