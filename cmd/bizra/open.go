@@ -23,12 +23,12 @@ for you, and problems of the record.
 
 The address works only once, so that nobody else can use it. For another browser, run the command again.
 
-With --node or $BIZRA_NODE, the pages show the calls of all agents of a region. If the region requires a reader key, name yours with --reader.`,
+With --node or $BIZRA_NODE, the pages show the calls of all agents of a region. If the region requires a reader key, name yours with --reader-key.`,
 		Example: `  bizra open
-  bizra open --node http://10.0.0.7:8420 --reader reader.key`,
+  bizra open --node http://10.0.0.7:8420 --reader-key reader.key`,
 		RunE: runOpen}
 	addNodeFlag(c)
-	c.Flags().String("reader", "", "reader key (file) for the calls of a region")
+	c.Flags().String("reader-key", "", "reader key (file) for the calls of a region")
 	c.Flags().Uint16("port", 0, "port on 127.0.0.1 (0: any)")
 	c.Flags().Bool("no-browser", false, "only print the address")
 	addLogFlag(c, "warn")
@@ -58,8 +58,8 @@ func runOpen(cmd *cobra.Command, _ []string) error {
 			return userdir.ErrNotSetUp
 		}
 	}
-	if cmd.Flags().Changed("reader") {
-		key, err := openKey(cmd, "reader", "the reader key")
+	if cmd.Flags().Changed("reader-key") {
+		key, err := openKey(cmd, "reader-key", "the reader key")
 		if err != nil {
 			return err
 		}

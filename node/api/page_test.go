@@ -18,7 +18,7 @@ func TestPagesForPeople(t *testing.T) {
 		status int
 		text   string
 	}{
-		{"/activity", http.StatusForbidden, "bizra open --node http://example.com --reader reader.key"},
+		{"/activity", http.StatusForbidden, "bizra open --node http://example.com --reader-key reader.key"},
 		{"/activity/7", http.StatusForbidden, "reader key"},
 		{"/governance", http.StatusOK, "reader key"},
 		{"/models", http.StatusOK, "Only holders of a reader key can see which models answered"},

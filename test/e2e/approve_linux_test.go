@@ -247,7 +247,7 @@ func TestOpenRegion(t *testing.T) {
 		says string
 	}{
 		{nil, "Only holders of a reader key can see the calls."},
-		{[]string{"--reader", path}, "No calls"},
+		{[]string{"--reader-key", path}, "No calls"},
 	} {
 		b := newBrowser(t, u.open(append([]string{"--node", r.Voters[0].Ready.HTTP}, c.args...)...))
 		if status, text := b.read(b.Get(b.pages + "/activity")); !strings.Contains(text, c.says) {
