@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -89,7 +90,7 @@ func dialAudited(cmd *cobra.Command) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg := client.Config{URLs: urls, RetriesMax: max(readRetriesMax, len(urls)), Stale: true, UserAgent: userAgent(), Token: os.Getenv(tokenVariable), OnPause: sayOnce(cmd)}
+	cfg := client.Config{URLs: urls, RetriesMax: max(readRetriesMax, len(urls)), Stale: true, UserAgent: userAgent(), Token: cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)), OnPause: sayOnce(cmd)}
 	first, err := client.New(cfg)
 	if err != nil {
 		return nil, usage.Mark(err)

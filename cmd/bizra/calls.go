@@ -69,7 +69,7 @@ func openLocalCalls() (*calllog.Log, error) {
 }
 
 func logOf(g *govern.Governor) *calllog.Log {
-	return &calllog.Log{Governor: g, UserAgent: userAgent(), ReaderToken: os.Getenv("BIZRA_READER_TOKEN")}
+	return &calllog.Log{Governor: g, UserAgent: userAgent(), ReaderToken: os.Getenv(tokenVariable)}
 }
 
 // nodeCalls are the calls of a region's agents.

@@ -20,7 +20,7 @@ func checkLog(ctx context.Context, h *govern.Governor) finding {
 	f := finding{Where: h.Dir, Check: "log", State: stateWarning}
 	same, differ, err := logOf(h).Compare(ctx)
 	if p, ok := errors.AsType[*client.Problem](err); ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden) {
-		f.Text, f.Do = "not compared with the ledger, because the region shows it only to its readers", "set BIZRA_READER_TOKEN to a reader token; `bizra log show ID` checks a single call without one"
+		f.Text, f.Do = "not compared with the ledger, because the region shows it only to its readers", "set BIZRA_TOKEN to a reader token; `bizra log show ID` checks a single call without one"
 		return f
 	}
 	if err != nil {

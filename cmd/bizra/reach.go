@@ -94,11 +94,8 @@ func dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
 	if isMultiaddr(nodes) {
 		return nil, usagef("--node %s: this command needs HTTP: give the node's URL, which `bizra node` prints when it starts", nodes[0])
 	}
-	cfg := client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: textFlag(cmd, "stale") == "true", UserAgent: userAgent(), Token: os.Getenv(tokenVariable), OnPause: sayOnce(cmd),
-		Keys: func() []pci.Signer { return ownKeys(cmd, nodes) }}
-	if cmd.Flags().Lookup("token") != nil {
-		cfg.Token = cmp.Or(tokenOf(cmd), cfg.Token)
-	}
+	cfg := client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: textFlag(cmd, "stale") == "true", UserAgent: userAgent(), OnPause: sayOnce(cmd),
+		Token: cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)), Keys: func() []pci.Signer { return ownKeys(cmd, nodes) }}
 	c, err := client.New(cfg)
 	if err != nil {
 		return nil, usage.Mark(err)

@@ -1,10 +1,8 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -22,12 +20,11 @@ operator can erase them there, and every proof stays valid.`,
 
 // addTokenFlag adds --token, for commands that read what agents sent.
 func addTokenFlag(c *cobra.Command) {
-	c.Flags().String("token", "", "reader token (default: $BIZRA_READER_TOKEN)")
+	c.Flags().String("token", "", "reader token (default: $BIZRA_TOKEN)")
 }
 
-func tokenOf(cmd *cobra.Command) string {
-	return cmp.Or(textFlag(cmd, "token"), os.Getenv("BIZRA_READER_TOKEN"))
-}
+// tokenOf returns --token, or "". Without it, a client sends $BIZRA_TOKEN.
+func tokenOf(cmd *cobra.Command) string { return textFlag(cmd, "token") }
 
 // shownText is a text in the output of `bizra text show --json`.
 type shownText struct {

@@ -53,7 +53,7 @@ spec:
             {{- end }}
           env:
             {{- with $lake.tokenSecret }}
-            - name: BIZRA_READER_TOKEN
+            - name: BIZRA_TOKEN
               valueFrom: {secretKeyRef: {name: {{ .name }}, key: {{ .key }}}}
             {{- end }}
             {{- if .Values.tlsSecret }}

@@ -99,7 +99,7 @@ row that differs. With --node or --backup, it also says how far the table is beh
 	f.StringVar(&c.backup, "backup", "", "directory of a backup, to read instead of a node")
 	f.StringVar(&c.federation, "federation", "", "federation document that you trust (file); without it, the first export trusts the node")
 	f.StringArrayVar(&c.options, "option", nil, "KEY=VALUE for the store or the catalog, such as s3.endpoint=http://127.0.0.1:8333; may be repeated")
-	f.StringVar(&c.Token, "token", "", "reader token (default: $BIZRA_READER_TOKEN)")
+	f.StringVar(&c.Token, "token", "", "reader token (default: $BIZRA_TOKEN)")
 	root.MarkFlagsMutuallyExclusive("node", "backup")
 	f = export.Flags()
 	f.StringVar(&c.readerKey, "reader-key", "", "reader key (file); the command creates and renews its tokens with it, so you do not need --token")
@@ -151,7 +151,7 @@ func (c *command) with(do func(ctx context.Context, location string) error) func
 }
 
 func (c *command) openSource(needed bool) (err error) {
-	c.Token = cmp.Or(c.Token, os.Getenv("BIZRA_READER_TOKEN"))
+	c.Token = cmp.Or(c.Token, os.Getenv("BIZRA_TOKEN"))
 	if c.backup != "" {
 		c.Source = backup.Dir(c.backup)
 		_, err = os.Stat(c.backup)
@@ -166,7 +166,7 @@ func (c *command) openSource(needed bool) (err error) {
 		c.nodes = strings.Split(cmp.Or(os.Getenv("BIZRA_NODE"), node), ",")
 	}
 	if c.nodes != nil {
-		c.Source, err = client.New(client.Config{URLs: c.nodes, RetriesMax: retriesMax, Stale: true, UserAgent: "bizra-lake/" + version, Token: cmp.Or(os.Getenv("BIZRA_TOKEN"), c.Token)})
+		c.Source, err = client.New(client.Config{URLs: c.nodes, RetriesMax: retriesMax, Stale: true, UserAgent: "bizra-lake/" + version, Token: c.Token})
 	}
 	return usage.Mark(err)
 }
