@@ -27,7 +27,7 @@ restored, it says so, and continues with the first entry that may have changed.`
 	restrict(c, "from", c.Flags().Int64("from", 0, "start with the entry of this index (default: only new events)"), "the first entry has index 0", atLeast[int64](0))
 	c.Flags().String("generation", "", "the generation to which --from belongs, as --json prints it (default: the present one)")
 	c.Flags().StringSlice("kind", nil, "print only these kinds: "+strings.Join(eventKinds(), ", ")+" (default: all)")
-	restrict(c, "count", c.Flags().Int("count", 0, "stop after this many events (default: never)"), "it must not be negative", atLeast(0))
+	restrict(c, "limit", c.Flags().Int("limit", 0, "stop after this many events (default: never)"), "it must not be negative", atLeast(0))
 	return c
 }
 
@@ -49,7 +49,7 @@ func runEvents(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	out, count, seen := cmd.OutOrStdout(), intFlag(cmd, "count"), 0
+	out, count, seen := cmd.OutOrStdout(), intFlag(cmd, "limit"), 0
 	for event, err := range c.Events(cmd.Context(), from) {
 		if err != nil {
 			if cmd.Context().Err() != nil {

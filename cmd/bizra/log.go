@@ -56,7 +56,7 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
 	f.Bool("would-deny", false, "only calls that would have been stopped, in the mode observe")
 	f.String("grep", "", "only calls that match this regular expression in command, rule or message")
 	f.String("folder", "", "only calls in this folder or below it")
-	f.IntP("last", "n", 20, "maximum number of calls; 0: all")
+	f.IntP("limit", "n", 20, "maximum number of calls; 0: all")
 	f.BoolP("follow", "f", false, "keep running, and print new calls")
 	return c
 }
@@ -124,7 +124,7 @@ func newLogFilter(cmd *cobra.Command) (f calllog.Filter, err error) {
 func noteNoCalls(cmd *cobra.Command) {
 	text := "There are no calls yet. They appear here when a governed agent uses a tool."
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		if f.Name != "node" && f.Name != "token" && f.Name != "last" {
+		if f.Name != "node" && f.Name != "token" && f.Name != "limit" {
 			text = "No calls match."
 		}
 	})
@@ -151,7 +151,7 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 	if err != nil {
 		return err
 	}
-	last := intFlag(cmd, "last")
+	last := intFlag(cmd, "limit")
 	if last < 0 {
 		return usagef("-n %d: it must be 0 or more", last)
 	}

@@ -110,10 +110,10 @@ func newMarketReassessCommand() *cobra.Command {
 
 func newMarketBuyCommand() *cobra.Command {
 	c := onLicence(&cobra.Command{Use: "buy LICENCE --price CREDITS --key FILE", Short: "Buy a licence from its holder, who cannot refuse",
-		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n  bizra market buy 7 --limit 30 --price 25 --key builder.key --agent-id builder"},
+		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder"},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
 			price, _ := creditsFlag(cmd, "price")
-			limit, err := creditsOrPrice(cmd, c, "limit", number)
+			limit, err := creditsOrPrice(cmd, c, "max-price", number)
 			if err != nil {
 				return err
 			}
@@ -121,7 +121,7 @@ func newMarketBuyCommand() *cobra.Command {
 				return fmt.Sprintf("licence %d: paid %s credits, and anybody may now buy it for %s", number, credits(t.Paid), credits(price))
 			})
 		})
-	addCreditsFlag(neededPrice(c), "limit", "maximum of `credits` to pay for it (default: its current price)")
+	addCreditsFlag(neededPrice(c), "max-price", "maximum of `credits` to pay for it (default: its current price)")
 	return c
 }
 

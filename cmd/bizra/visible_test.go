@@ -57,7 +57,7 @@ func TestSecurityRegionTextsShowNoControlCharacters(t *testing.T) {
 	if out := bizra("", "session", "history", "s", "--node", n.URL); !strings.Contains(out, "forged line") {
 		t.Fatalf("the region did not take the text: %s", out)
 	}
-	for _, command := range []string{"session history s", "session show s", "session list", "events --from 0 --count 1 --kind receipt", "agent list"} {
+	for _, command := range []string{"session history s", "session show s", "session list", "events --from 0 --limit 1 --kind receipt", "agent list"} {
 		for _, form := range []string{"--json=false", "--json"} {
 			if out := bizra("", append(strings.Fields(command), form, "--node", n.URL)...); strings.ContainsAny(out, "\x1b\x07\u009b\u202e\r") || strings.Contains(out, "\nforged") {
 				t.Errorf("bizra %s %s prints %q", command, form, out)

@@ -134,7 +134,7 @@ func TestReadersLearnOfARestore(t *testing.T) {
 		serve(node)
 		grow("of-"+name, 260)
 
-		said := r.MustBizra("events", "--node", address, "--from", fmt.Sprint(last), "--generation", held.Generation, "--count", "1")
+		said := r.MustBizra("events", "--node", address, "--from", fmt.Sprint(last), "--generation", held.Generation, "--limit", "1")
 		if want := fmt.Sprintf("continues at entry %d ", kept); !strings.Contains(said, want) {
 			t.Errorf("%s: bizra events printed %q, want %q", name, said, want)
 		}

@@ -264,7 +264,7 @@ func TestJoinTeam(t *testing.T) {
 	// The laptop is no reader, but it gets the bundles of its own agents.
 	var own []string
 	Await(t, "wait until the laptop's log has the digest of its last call", func(context.Context) error {
-		if own = regexp.MustCompile(`"digest":"([0-9a-f]{64})"`).FindStringSubmatch(u.must("log", "--json", "--last", "1")); own == nil {
+		if own = regexp.MustCompile(`"digest":"([0-9a-f]{64})"`).FindStringSubmatch(u.must("log", "--json", "--limit", "1")); own == nil {
 			return errors.New("it has none")
 		}
 		return nil
