@@ -104,7 +104,7 @@ func newHookModeCommand() *cobra.Command {
 		Long: "mode sets whether harmful calls are denied. Without an argument it prints the mode. observe asks for your passphrase, if you have chosen one.",
 		Args: takesAtMost("enforce or observe"),
 		Example: `  bizra hook mode observe
-  bizra log --would-deny`,
+  bizra log --decision observed`,
 		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, args []string) error {
 			if len(args) == 1 {
 				if err := install.SetMode(installFor(cmd, userdir.Dir(h.Dir)), h, args[0]); err != nil {
@@ -113,7 +113,7 @@ func newHookModeCommand() *cobra.Command {
 			}
 			text := "enforce: harmful calls are denied"
 			if h.Config.Mode == govern.Observe {
-				text = "observe: every call runs; `bizra log --would-deny` shows what would have been denied"
+				text = "observe: every call runs; `bizra log --decision observed` shows what would have been denied"
 			}
 			return showf(cmd, h.Config, "%s\n", text)
 		})}

@@ -53,7 +53,6 @@ Give the ID to "bizra log show" to see details, or to "bizra approve" if the cal
 	addCallFilters(c)
 	f := c.Flags()
 	f.Bool("denied", false, "only calls that were stopped or wait for a person")
-	f.Bool("would-deny", false, "only calls that would have been stopped, in the mode observe")
 	f.String("grep", "", "only calls that match this regular expression in command, rule or message")
 	f.String("folder", "", "only calls in this folder or below it")
 	f.IntP("limit", "n", 20, "maximum number of calls; 0: all")
@@ -108,7 +107,7 @@ func localTime(text string) time.Time {
 }
 
 func newLogFilter(cmd *cobra.Command) (f calllog.Filter, err error) {
-	f.Denied, f.WouldDeny = boolFlag(cmd, "denied"), boolFlag(cmd, "would-deny")
+	f.Denied = boolFlag(cmd, "denied")
 	if f.Grep, err = regexp.Compile(textFlag(cmd, "grep")); err != nil {
 		return f, usagef("--grep: %v", err)
 	}

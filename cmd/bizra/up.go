@@ -33,7 +33,7 @@ Run it again at any time: it upgrades the service to this version, repairs what 
 A record that only this machine keeps is committed, not attested: you could rewrite it. It becomes proof when other
 regions check it. "bizra join" sends your records to a team's region.`,
 		Example: `  bizra up
-  bizra up --observe    # deny nothing at first; "bizra log --would-deny" shows what would be denied
+  bizra up --observe    # deny nothing at first; "bizra log --decision observed" shows what would be denied
   bizra up --yes        # for scripts: ask nothing`,
 		RunE: runUp}
 	c.Flags().Bool("yes", false, "change the settings of the agent CLIs without asking")
@@ -92,7 +92,7 @@ func writeUp(w io.Writer, r *install.UpResult) {
 	}
 	writeMCPClients(w, r.MCP)
 	if r.Mode == govern.Observe {
-		fmt.Fprintf(w, "mode       observe: nothing is denied; `bizra log --would-deny` shows what would be\n")
+		fmt.Fprintf(w, "mode       observe: nothing is denied; `bizra log --decision observed` shows what would be\n")
 	}
 	if !r.Approver {
 		fmt.Fprintf(w, "approvals  off: nobody can approve calls yet; run `bizra up --approver` in a terminal\n")

@@ -18,17 +18,16 @@ type Source interface {
 
 // Filter selects calls by criteria that the index does not support. The zero value selects all.
 type Filter struct {
-	Denied    bool           // stopped, or waiting for a person
-	WouldDeny bool           // only observed
-	Grep      *regexp.Regexp // matches the command, the rule or the message
-	Folder    string         // the call ran in this folder or below it
+	Denied bool           // stopped, or waiting for a person
+	Grep   *regexp.Regexp // matches the command, the rule or the message
+	Folder string         // the call ran in this folder or below it
 }
 
 func (f *Filter) selects(c *client.Call) bool {
 	if f.Folder != "" && c.Folder != f.Folder && !strings.HasPrefix(c.Folder, strings.TrimSuffix(f.Folder, "/")+"/") {
 		return false
 	}
-	if f.Denied && c.Decision != client.CallStopped && c.Decision != client.CallWaiting || f.WouldDeny && c.Decision != client.CallObserved {
+	if f.Denied && c.Decision != client.CallStopped && c.Decision != client.CallWaiting {
 		return false
 	}
 	return f.Grep == nil || f.Grep.MatchString(c.Command) || f.Grep.MatchString(c.Rule) || f.Grep.MatchString(c.Message)
