@@ -17,27 +17,22 @@ import (
 
 func newAgentCommand() *cobra.Command {
 	return group("agent", "Manage the agents of a region", "",
-		`  bizra agent register --operator-key operators/eu.key --id builder --owner acme --agent-key builder.key
+		`  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
   bizra agent list
   bizra agent show builder`,
 		newAgentRegisterCommand(), newAgentRevokeCommand(), newAgentListCommand(), newAgentShowCommand())
 }
 
 func newAgentRegisterCommand() *cobra.Command {
-	c := &cobra.Command{Use: "register --operator-key FILE --owner OWNER (--agent ID=KEY … | --id ID --agent-key FILE)",
-		Short: "Register agents, so that the region accepts their proofs", Args: takes(),
-		Example: `  bizra agent register --operator-key operators/eu.key --id builder --owner acme --agent-key builder.key
+	c := &cobra.Command{Use: "register --agent ID=KEY --owner OWNER --operator-key FILE", Short: "Register agents, so that the region accepts their proofs", Args: takes(),
+		Example: `  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
   bizra agent register --operator-key operators/eu.key --owner ada --agent ada-laptop=9d61b19d… --agent ada-laptop.claude-code=d75a9801…`,
 		RunE: onNode(runAgentRegister)}
 	addOperatorFlags(c)
 	neededFlag(c, "owner", "who is responsible for the agents; owners hold licences", "name who is responsible for the agent")
-	restrict(c, "type", c.Flags().String("type", pci.AgentPAT, "type of the agents: PAT or SAT"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
-	c.Flags().StringArray("agent", nil, "`ID=KEY`: an agent_id and its public key, as \"bizra join\" prints them; may be repeated")
+	restrict(c, "agent-type", c.Flags().String("agent-type", pci.AgentPAT, "type of the agents: PAT or SAT"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
+	c.Flags().StringArray("agent", nil, "`ID=KEY`: an agent_id, and its public key or its key file; only the public key leaves this machine; may be repeated")
 	c.Flags().StringArray("approver-agent", nil, "`ID=KEY`: like --agent, but for the key of a person who approves calls of the owner's agents; may be repeated")
-	c.Flags().String("id", "", "agent_id of a single agent")
-	c.Flags().Bool("approver", false, "let its key approve calls of the owner's other agents")
-	c.Flags().String("agent-key", "", "its key file; only the public key leaves this machine")
-	c.Flags().String("public-key", "", "its public key, as \"bizra keygen\" prints it")
 	return c
 }
 
@@ -51,7 +46,7 @@ func runAgentRegister(cmd *cobra.Command, c *client.Client, _ []string) error {
 		return err
 	}
 	for _, a := range agents {
-		a.Owner, a.Type = textFlag(cmd, "owner"), textFlag(cmd, "type")
+		a.Owner, a.Type = textFlag(cmd, "owner"), textFlag(cmd, "agent-type")
 		r, err := o.Do(cmd.Context(), operate.RegisterAgent(a))
 		if err != nil && r != nil && r.Reason == "agent-exists" {
 			err = fmt.Errorf("%w If it belongs to another machine with the same name, run `bizra join --name NAME` on this one", err)
@@ -69,51 +64,26 @@ func runAgentRegister(cmd *cobra.Command, c *client.Client, _ []string) error {
 func agentsToRegister(cmd *cobra.Command) ([]operate.Agent, error) {
 	var agents []operate.Agent
 	for _, name := range []string{"agent", "approver-agent"} {
-		given := listFlag(cmd, name)
-		for _, text := range given {
-			id, digits, _ := strings.Cut(text, "=")
-			key, err := federation.ParseKey(digits)
-			if err != nil || id == "" {
-				return nil, usagef("--%s %q: it must be ID=KEY, such as builder=9d61b19d… with 64 hexadecimal digits", name, text)
+		for _, text := range listFlag(cmd, name) {
+			id, given, _ := strings.Cut(text, "=")
+			key, err := federation.ParseKey(given)
+			if id == "" || err != nil && !exists(given) {
+				return nil, usagef("--%s %q: it must be ID=KEY, where KEY is a key file or a public key of 64 lower-case hexadecimal digits", name, text)
+			}
+			if err != nil {
+				signer, err := openKeyFile(given)
+				if err != nil {
+					return nil, fmt.Errorf("--%s: %w", name, err)
+				}
+				key = signer.Public()
 			}
 			agents = append(agents, operate.Agent{ID: id, Key: key, Approver: name != "agent"})
 		}
 	}
-	if len(agents) > 0 {
-		for _, single := range []string{"id", "agent-key", "public-key", "approver"} {
-			if cmd.Flags().Changed(single) {
-				return nil, usagef("--%s is for a single agent: remove it, or remove --agent and --approver-agent", single)
-			}
-		}
-		return agents, nil
+	if len(agents) == 0 {
+		return nil, usagef("--agent is missing: name the agent and its key, such as builder=builder.key")
 	}
-	id, err := need(cmd, "id", "name the agent: the agent_id that it signs with")
-	if err != nil {
-		return nil, err
-	}
-	approver := boolFlag(cmd, "approver")
-	key, err := agentKey(cmd)
-	return []operate.Agent{{ID: id, Key: key, Approver: approver}}, err
-}
-
-// agentKey returns the public key of the agent to register.
-func agentKey(cmd *cobra.Command) (federation.Key, error) {
-	file, text := textFlag(cmd, "agent-key"), textFlag(cmd, "public-key")
-	if (file == "") == (text == "") {
-		return federation.Key{}, usagef("give either --agent-key FILE or --public-key HEX")
-	}
-	if file != "" {
-		key, err := openKey(cmd, "agent-key", "")
-		if err != nil {
-			return federation.Key{}, err
-		}
-		return key.Public(), nil
-	}
-	public, err := federation.ParseKey(text)
-	if err != nil {
-		return public, usagef("--public-key: %w", err)
-	}
-	return public, nil
+	return agents, nil
 }
 
 func newAgentRevokeCommand() *cobra.Command {

@@ -250,7 +250,7 @@ func (d *demo) awaitAttested() {
 }
 
 func (d *demo) lie() {
-	d.d.MustBizra("agent", "register", "--node", d.d.Voters[0].Ready.HTTP, "--operator-key", d.d.Operator, "--id", "builder", "--owner", "acme", "--agent-key", d.path("builder.key"))
+	d.d.MustBizra("agent", "register", "--node", d.d.Voters[0].Ready.HTTP, "--operator-key", d.d.Operator, "--owner", "acme", "--agent", "builder="+d.path("builder.key"))
 	d.attest(d.d, "honest")
 	for _, v := range append(d.honest(), d.d.Voters...) {
 		if inEvidence(d.t, v, "d") {

@@ -74,7 +74,7 @@ done
 start gini --market-supply 1000000 --market-resource gpu=1000@1
 for owner in a b c d e; do
 	bizra keygen --out $owner.key
-	bizra agent register --operator-key gini/operators/gini.key --id $owner --owner $owner --agent-key $owner.key
+	bizra agent register --operator-key gini/operators/gini.key --owner $owner --agent $owner=$owner.key
 	bizra market pay $owner 1000 --operator-key gini/operators/gini.key
 	bizra market issue gpu 1 --price 20 --key $owner.key --agent-id $owner
 done >/dev/null

@@ -50,5 +50,5 @@ until port=$(grep -s -m 1 -oE '127\.0\.0\.1:[0-9]+' forwarded); do
 done
 export BIZRA_NODE=https://localhost:${port#*:} BIZRA_TOKEN=$token SSL_CERT_FILE=$work/tls.crt
 bizra keygen --out agent.key
-bizra agent register --operator-key acme/operators/eu.key --id builder --owner acme --agent-key agent.key
+bizra agent register --operator-key acme/operators/eu.key --owner acme --agent builder=agent.key
 bizra session open first --key agent.key --agent-id builder # fails unless the region accepts the proof
