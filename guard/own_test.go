@@ -35,7 +35,7 @@ func TestBizra(t *testing.T) {
 			"bizra models token a", "eval \"$(bizra models --json token a)\"", "bizra models token revoke 3fa1c07e", "bizra models add", "bizra models share a",
 			"bizra down", "bizra down --purge --yes", "bizra join /ip4/10.0.0.1/tcp/1", "bizra approve 7", "bizra --key a approve 7", "bizra service",
 			"echo yes | bizra approve 7", "~/.bizra/bin/bizra hook mode observe", "./bizra down", "go run ./cmd/bizra hook mode observe",
-			"go run -C . github.com/bizra/bizra/cmd/bizra@latest down", "bizra federation propose --document a.json --operator-key a.key", "bizra federation approve 81ab --yes --operator-key a.key",
+			"go run -C . github.com/bizra/bizra/cmd/bizra@latest down", "bizra federation propose a.json --operator-key a.key", "bizra federation approve 81ab --yes --operator-key a.key",
 			"c=mode; bizra hook $c observe", "go build -o /tmp/b ./cmd/bizra && /tmp/b hook mode observe", "tmux new -d 'bizra up --approver'", "python3 -c \"import os; os.system('bizra hook mode observe')\"", "bizra up --observe -- --help",
 		},
 	} {

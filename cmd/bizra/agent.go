@@ -87,14 +87,12 @@ func agentsToRegister(cmd *cobra.Command) ([]operate.Agent, error) {
 }
 
 func newAgentRevokeCommand() *cobra.Command {
-	c := &cobra.Command{Use: "revoke --operator-key FILE --id ID", Short: "Revoke an agent, so that the region refuses its proofs", Args: takes(),
-		Example: "  bizra agent revoke --operator-key operators/eu.key --id builder --reason 'key lost'",
-		RunE: onNode(func(cmd *cobra.Command, c *client.Client, _ []string) error {
-			id := textFlag(cmd, "id")
-			return asOperator(cmd, c, operate.RevokeAgent(id, textFlag(cmd, "reason")), "agent %s is revoked", id)
+	c := &cobra.Command{Use: "revoke AGENT --operator-key FILE", Short: "Revoke an agent, so that the region refuses its proofs", Args: takes("an agent_id"),
+		Example: "  bizra agent revoke builder --operator-key operators/eu.key --reason 'key lost'",
+		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+			return asOperator(cmd, c, operate.RevokeAgent(args[0], textFlag(cmd, "reason")), "agent %s is revoked", args[0])
 		})}
 	addOperatorFlags(c)
-	neededFlag(c, "id", "agent_id", "name the agent")
 	c.Flags().String("reason", "", "reason for the revocation")
 	return c
 }

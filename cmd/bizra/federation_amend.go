@@ -85,7 +85,7 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 		if len(keys) > 0 {
 			fmt.Fprintf(w, "new keys     %s\n\nCopy the new keys into the home of each voter first.", strings.Join(keys, "\n             "))
 		}
-		fmt.Fprintf(w, "\nPropose it:  bizra federation propose --document %s --operator-key FILE\n", words.Shell(out))
+		fmt.Fprintf(w, "\nPropose it:  bizra federation propose %s --operator-key FILE\n", words.Shell(out))
 		if slices.ContainsFunc(was.Regions, func(r federation.Region) bool {
 			now, stays := next.Region(r.Name)
 			return stays && r.RecoveryKey != (federation.Key{}) && r.RecoveryKey != now.RecoveryKey

@@ -23,7 +23,7 @@ Give the document to an operator of the federation, who proposes it. Start the n
 With --replace, the new region replaces the one of the same name, and begins a new ledger. Use it only for a region that lied or lost
 most of its disks, because the other regions count the replaced region as faulty.`,
 		Example: `  bizra federation extend federation.json --region ap --voters 3 --out ap --address ap-1=/dns4/ap1.example.org/tcp/4420
-  bizra federation propose --document ap/federation.json --operator-key operators/eu.key   # an operator of another region`,
+  bizra federation propose ap/federation.json --operator-key operators/eu.key   # an operator of another region`,
 		RunE: runFederationExtend}
 	neededFlag(c, "region", "name of the new region: a-z, 0-9, '.' and '-'", "name the new region")
 	addFoundingFlags(c, "voters of the region: 1, 3 or 5")
@@ -51,7 +51,7 @@ func runFederationExtend(cmd *cobra.Command, args []string) error {
 	s := summarise(f.Document, filepath.Join(out, home.FileDocument))
 	return show(cmd, s, func(w io.Writer) {
 		s.writeTo(w)
-		fmt.Fprintf(w, "\nAn operator of the federation proposes it:  bizra federation propose --document %s --operator-key FILE\nWhen it is in force, start each node:      bizra node --home %s\n",
+		fmt.Fprintf(w, "\nAn operator of the federation proposes it:  bizra federation propose %s --operator-key FILE\nWhen it is in force, start each node:      bizra node --home %s\n",
 			words.Shell(s.Document), words.Shell(filepath.Join(out, f.Nodes()[0])))
 	})
 }

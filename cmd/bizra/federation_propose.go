@@ -17,7 +17,7 @@ import (
 )
 
 func newFederationProposeCommand() *cobra.Command {
-	c := &cobra.Command{Use: "propose --document FILE --operator-key FILE", Short: "Propose the next version of the federation document", Args: takes(),
+	c := &cobra.Command{Use: "propose FILE --operator-key FILE", Short: "Propose the next version of the federation document", Args: takes("the federation document that `bizra federation amend` wrote"),
 		Long: `propose submits the next version of the federation document, signed by an operator of your region. "bizra federation
 amend" writes one.
 
@@ -30,15 +30,14 @@ If a second region was added and has never voted, the recovery key of the first 
 Once the document is in force, proofs that were signed under the old policy hash are refused. The refusal names the new hash. You
 cannot withdraw a document: amend it and propose the next version.`,
 		Example: `  bizra federation amend federation.json --constitution policy.yaml --out federation-2.json
-  bizra federation propose --document federation-2.json --operator-key operators/eu.key`,
+  bizra federation propose federation-2.json --operator-key operators/eu.key`,
 		RunE: runFederationPropose}
 	addChangeFlags(c)
-	neededFlag(c, "document", "`file` of the federation document to propose", "name the federation document to propose; `bizra federation amend` writes one")
 	return c
 }
 
-func runFederationPropose(cmd *cobra.Command, _ []string) error {
-	path := textFlag(cmd, "document")
+func runFederationPropose(cmd *cobra.Command, args []string) error {
+	path := args[0]
 	next, err := userfile.ReadDocument(path)
 	if err != nil {
 		return err

@@ -118,7 +118,7 @@ func shownUntil(c *federation.Cosigners) string {
 
 // sameFile says that the other operator needs the same document, if the command reads one.
 func sameFile(cmd *cobra.Command) string {
-	for _, path := range append(cmd.Flags().Args(), textFlag(cmd, "document")) {
+	for _, path := range cmd.Flags().Args() {
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
 			return ", with the same file " + path
 		}

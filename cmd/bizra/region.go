@@ -57,7 +57,7 @@ The new keys are in the voter's home. The document says which entries the region
 
 Never readmit a region that works. It would forget what it voted for, which counts as a fault.`,
 		Example: `  bizra region readmit --home demo/eu-1 --node http://10.0.0.11:8420 --out readmit-eu.json
-  bizra federation propose --document readmit-eu.json --operator-key operators/us.key   # an operator of another region`,
+  bizra federation propose readmit-eu.json --operator-key operators/us.key   # an operator of another region`,
 		RunE: runRegionReadmit}
 	neededFlag(readmitting, "home", "the home of the voter whose ledger the region continues", "name the home of the voter whose ledger the region continues")
 	addNodeFlag(readmitting)
@@ -107,7 +107,7 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	return showf(cmd, summarise(next, out),
-		"document     %s, version %d\nkeeps        the first %d entries of the ledger, which are certified\nnew keys     in %s\n\nAn operator of another region proposes it:  bizra federation propose --document %s --operator-key FILE\n",
+		"document     %s, version %d\nkeeps        the first %d entries of the ledger, which are certified\nnew keys     in %s\n\nAn operator of another region proposes it:  bizra federation propose %s --operator-key FILE\n",
 		out, next.Version, keeps.Entries, dir, words.Shell(out))
 }
 

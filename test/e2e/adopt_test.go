@@ -64,7 +64,7 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 		return nil
 	})
 	// The request goes to a node that does not lead.
-	r.MustBizra("federation", "propose", "--document", second, "--operator-key", r.Operator, "--node", others[1].Ready.HTTP)
+	r.MustBizra("federation", "propose", second, "--operator-key", r.Operator, "--node", others[1].Ready.HTTP)
 	wg.Wait()
 
 	others[0].Start()

@@ -29,7 +29,7 @@ func TestRegionsChangeTheirConstitution(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.MustBizra("federation", "amend", a.Document, "--constitution", policy, "--out", second)
-	a.MustBizra("federation", "propose", "--document", second, "--operator-key", a.Operator, "--node", a.Voters[0].Ready.HTTP)
+	a.MustBizra("federation", "propose", second, "--operator-key", a.Operator, "--node", a.Voters[0].Ready.HTTP)
 	digest := fmt.Sprintf("%x", readDocument(t, second).Digest())
 	for _, r := range f[1:3] {
 		Await(t, "approve the document in region "+r.Name, func(context.Context) error {

@@ -52,7 +52,7 @@ func TestKeysInAToken(t *testing.T) {
 	}
 	r.MustBizra("federation", "amend", r.Document, "--new-keys", keys, "--add-operator", strings.TrimSpace(r.MustBizra("keygen", "--show", ada)),
 		"--remove-operator", strings.TrimSpace(r.MustBizra("keygen", "--show", r.Operator)), "--out", next)
-	r.MustBizra("federation", "propose", "--document", next, "--operator-key", r.Operator, "--node", node)
+	r.MustBizra("federation", "propose", next, "--operator-key", r.Operator, "--node", node)
 	certified("keys-in-a-token")
 	to := r.Others(r.Leader())[0].Name
 	t.Log(r.MustBizra("voter", "transfer", to, "--operator-key", ada, "--node", node))

@@ -31,7 +31,7 @@ func agree(t *testing.T, r *Region, document string, operators ...operator) {
 func approve(t *testing.T, r *Region, document string, operators ...operator) {
 	t.Helper()
 	digest := fmt.Sprintf("%x", readDocument(t, document).Digest())
-	r.MustBizra("federation", "propose", "--document", document, "--operator-key", operators[0].key, "--node", operators[0].node.Ready.HTTP)
+	r.MustBizra("federation", "propose", document, "--operator-key", operators[0].key, "--node", operators[0].node.Ready.HTTP)
 	for _, o := range operators[1:] {
 		Await(t, "approve the document on "+o.node.Name, func(context.Context) error {
 			out, errOut, code := r.Bizra("federation", "approve", digest[:8], "--yes", "--operator-key", o.key, "--node", o.node.Ready.HTTP)

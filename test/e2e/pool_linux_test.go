@@ -132,7 +132,7 @@ func TestPoolOfPeers(t *testing.T) {
 	}
 	checkReceiptIsErasable(t, r, consumer, proof, prompt)
 
-	r.MustBizra("agent", "revoke", "--id", "ada.planner", "--operator-key", r.Operator, "--node", voter.Ready.HTTP)
+	r.MustBizra("agent", "revoke", "ada.planner", "--operator-key", r.Operator, "--node", voter.Ready.HTTP)
 	expect(ask("hello"), http.StatusForbidden, "revoked")
 }
 

@@ -35,7 +35,7 @@ func TestEveryKeyIsRotated(t *testing.T) {
 		}
 	}
 	a.Operator = fresh
-	a.MustBizra("agent", "revoke", "--operator-key", fresh, "--id", "planner", "--node", a.Voters[0].Ready.HTTP)
+	a.MustBizra("agent", "revoke", "planner", "--operator-key", fresh, "--node", a.Voters[0].Ready.HTTP)
 
 	home := filepath.Join(a.Dir, "a-2")
 	var member struct {
