@@ -16,8 +16,8 @@ import (
 func newFederationCommand() *cobra.Command {
 	return group("federation", "Create, show and change federation documents, and invite members", "",
 		`  bizra federation new --name demo --regions eu --voters 3 --out demo
-  bizra federation check demo/federation.json`,
-		newFederationNewCommand(), newFederationShowCommand(), newFederationCheckCommand(), newFederationAmendCommand(), newFederationExtendCommand(), newFederationProposeCommand(), newFederationApproveCommand(), newFederationStatusCommand(), newFederationInviteCommand())
+  bizra federation show demo/federation.json`,
+		newFederationNewCommand(), newFederationShowCommand(), newFederationAmendCommand(), newFederationExtendCommand(), newFederationProposeCommand(), newFederationApproveCommand(), newFederationStatusCommand(), newFederationInviteCommand())
 }
 
 // trustedDocument reads the document in --federation. Without the flag, it returns nil.
@@ -57,7 +57,7 @@ func (s documentSummary) writeTo(w io.Writer) {
 func newFederationShowCommand() *cobra.Command {
 	c := &cobra.Command{Use: "show [FILE]", Short: "Show the content of a federation document", Args: takesAtMost("a federation document"),
 		Long: `show prints the content of a federation document: FILE, or the one in force at a node. With --json it prints the document itself.
-Before you trust a node's document, compare its digest with one from another source.
+Before you trust a node's document, compare its digest with one from another source, or give that digest as --pin.
 
 The document lists the founding voters of each region. "bizra status" shows the current voters.`,
 		Example: "  bizra federation show demo/federation.json\n  bizra federation show --json --node http://10.0.0.7:8420 > acme.json",
@@ -71,6 +71,9 @@ The document lists the founding voters of each region. "bizra status" shows the 
 			if err != nil {
 				return err
 			}
+			if err := checkPin(cmd, d); err != nil {
+				return err
+			}
 			if asJSON(cmd) {
 				_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", d.Canonical())
 				return err
@@ -81,7 +84,19 @@ The document lists the founding voters of each region. "bizra status" shows the 
 			})
 		}}
 	addNodeFlag(c)
+	addPinFlag(c)
 	return c
+}
+
+func addPinFlag(c *cobra.Command) {
+	c.Flags().String("pin", "", "digest that the federation document must have, from a source that you trust")
+}
+
+func checkPin(cmd *cobra.Command, d *federation.Document) error {
+	if got, pin := fmt.Sprintf("%x", d.Digest()), textFlag(cmd, "pin"); pin != "" && pin != got {
+		return fmt.Errorf("this is not the document that you trust: its digest is %s, not %s", got, pin)
+	}
+	return nil
 }
 
 func printRegions(w io.Writer, d *federation.Document) {
@@ -113,23 +128,4 @@ func printRegions(w io.Writer, d *federation.Document) {
 			fmt.Fprintf(w, "  market\t%s\n", operate.DescribeMarket(r.Market))
 		}
 	}
-}
-
-func newFederationCheckCommand() *cobra.Command {
-	c := &cobra.Command{Use: "check FILE", Short: "Check a federation document, and its digest if given", Args: takes("a federation document"),
-		Example: "  bizra federation check federation.json --digest 3f0c…",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			d, err := userfile.ReadDocument(args[0])
-			if err != nil {
-				return err
-			}
-			s := summarise(d, "")
-			want := textFlag(cmd, "digest")
-			if want != "" && want != s.Digest {
-				return fmt.Errorf("%s is valid, but it is another document: its digest is %s, not %s", args[0], s.Digest, want)
-			}
-			return show(cmd, s, s.writeTo)
-		}}
-	c.Flags().String("digest", "", "digest that the document must have, 64 hexadecimal digits, from a source that you trust")
-	return c
 }

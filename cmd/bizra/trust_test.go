@@ -48,7 +48,7 @@ func TestSecurityVerifyRefusesAFormerQuorum(t *testing.T) {
 			}
 		}
 		var out strings.Builder
-		args := []string{"verify", filepath.Join(dir, "bundle.json"), "--json", "--federation", filepath.Join(dir, "federation.json"), "--digest", fmt.Sprintf("%x", newest.Digest())}
+		args := []string{"verify", filepath.Join(dir, "bundle.json"), "--json", "--federation", filepath.Join(dir, "federation.json"), "--pin", fmt.Sprintf("%x", newest.Digest())}
 		if run(t.Context(), args, strings.NewReader(""), &out, &out) == exitOK {
 			t.Errorf("%s forged a bundle, and a verifier with version %d gets %.66s", name, newest.Version, out.String())
 		}

@@ -31,7 +31,7 @@ func newVerifyCommand() *cobra.Command {
 against what, and the result. BUNDLE may be - for standard input. verify also checks the evidence against a region, which the page
 Network offers.
 
-You must trust the document. Compare its digest with one from a source that you trust, or give that digest as --digest.
+You must trust the document. Compare its digest with one from a source that you trust, or give that digest as --pin.
 
 Use the newest version of the document that you can get. If the bundle uses a newer one, it contains the signatures for the changes.
 If it uses an earlier one, it is not valid, because keys that were replaced or outvoted since can forge such a bundle. "bizra bundle"
@@ -51,9 +51,8 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 			if err != nil {
 				return err
 			}
-			pinned := textFlag(cmd, "digest")
-			if got := fmt.Sprintf("%x", doc.Digest()); pinned != "" && pinned != got {
-				return fmt.Errorf("%s is not the document that you trust: its digest is %s, not %s", path, got, pinned)
+			if err := checkPin(cmd, doc); err != nil {
+				return err
 			}
 			text, err := readBundle(cmd, args[0])
 			if err != nil {
@@ -75,7 +74,7 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 			return err
 		}}
 	neededFlag(c, "federation", "federation document (file)", "the federation document that you trust; if you have none, `bizra federation show --json` prints that of a node")
-	c.Flags().String("digest", "", "digest that the document must have, 64 hexadecimal digits")
+	addPinFlag(c)
 	c.Flags().Bool("allow-earlier", false, "also trust the keys of earlier versions of the document, even those that were replaced")
 	return c
 }

@@ -19,7 +19,7 @@ var allowed = map[string][]string{
 	"replay": nil, "events": nil, "bundle": nil, "verify": nil, "audit": nil, "config": {"", "check", "example"},
 	"hook":         {"", "status", "test", "flush"},
 	"constitution": {"", "default", "explain", "hash", "lint", "test"},
-	"federation":   {"", "check", "show", "status"},
+	"federation":   {"", "show", "status"},
 	"market":       {"", "epochs", "holders", "licences", "show"},
 	"agent":        {"", "list", "show"},
 	"child":        {"", "list"},

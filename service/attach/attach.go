@@ -28,7 +28,7 @@ import (
 // The variables for working alone.
 const (
 	envNode   = "BIZRA_NODE"
-	envDigest = "BIZRA_DIGEST"
+	envDigest = "BIZRA_PIN"
 	envAgent  = "BIZRA_AGENT_ID"
 	envKey    = "BIZRA_AGENT_KEY"
 	envOutbox = "BIZRA_OUTBOX"

@@ -57,7 +57,7 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 		want   string
 	}{
 		{func(string) {}, "has not sent its rules yet"},
-		{func(string) { t.Setenv(envDigest, ""); t.Setenv(envKey, "") }, "run `bizra up`, or in a container set BIZRA_DIGEST, BIZRA_AGENT_KEY "},
+		{func(string) { t.Setenv(envDigest, ""); t.Setenv(envKey, "") }, "run `bizra up`, or in a container set BIZRA_PIN, BIZRA_AGENT_KEY "},
 		{func(string) { t.Setenv(envAgent, "bot") }, "such as shop.support-bot"},
 		{func(string) { t.Setenv(envAgent, "shop./../bot") }, "such as shop.support-bot"},
 		{func(string) { t.Setenv(envNode, "node:8420") }, "node:8420"},
@@ -86,7 +86,7 @@ func TestVariablesNeverOverrideAService(t *testing.T) {
 	g := Open(t.Context(), &log)
 	d := g.Before(t.Context(), read("bot"))
 	must(t, g.Close(t.Context()))
-	if _, err := os.Stat(os.Getenv(envOutbox)); d.Verdict != effect.Allow || g.home.Dir != home.Dir || err == nil || !strings.Contains(log.String(), "ignoring BIZRA_NODE, BIZRA_DIGEST") {
+	if _, err := os.Stat(os.Getenv(envOutbox)); d.Verdict != effect.Allow || g.home.Dir != home.Dir || err == nil || !strings.Contains(log.String(), "ignoring BIZRA_NODE, BIZRA_PIN") {
 		t.Errorf("%+v from %s with the log %q, want allow from %s, a warning, and no other folder", d, g.home.Dir, &log, home.Dir)
 	}
 }

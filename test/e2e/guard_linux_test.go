@@ -193,7 +193,7 @@ func newContainer(t *testing.T) *container {
 	token := func(role string) string {
 		return "BIZRA_TOKEN=" + strings.TrimSpace(r.MustBizra("token", "add", c.tokens, "--name", role, "--role", role))
 	}
-	c.app.env = []string{"BIZRA_NODE=" + node, token("agent"), fmt.Sprintf("BIZRA_DIGEST=%x", document.Digest()), "BIZRA_AGENT_ID=shop.support-bot", "BIZRA_AGENT_KEY=" + key, "BIZRA_OUTBOX=" + outbox}
+	c.app.env = []string{"BIZRA_NODE=" + node, token("agent"), fmt.Sprintf("BIZRA_PIN=%x", document.Digest()), "BIZRA_AGENT_ID=shop.support-bot", "BIZRA_AGENT_KEY=" + key, "BIZRA_OUTBOX=" + outbox}
 	c.person.env = []string{"BIZRA_NODE=" + node, token("approver"), "BIZRA_HOME=" + volume}
 	t.Cleanup(func() { c.person.env = nil })
 	return c

@@ -319,11 +319,11 @@ def _main() -> int:
     parser = argparse.ArgumentParser("python -m bizra.verify", epilog="Exit codes: 0 valid, 3 not valid, 1 not checked.")
     parser.add_argument("bundle", help="file of `bizra bundle`, or - for standard input")
     parser.add_argument("--federation", type=Path, required=True, help="the federation document that you trust")
-    parser.add_argument("--digest", help="digest that the document must have")
+    parser.add_argument("--pin", help="digest that the document must have")
     args = parser.parse_args()
     try:
         bundle = sys.stdin.buffer.read(_BUNDLE_BYTES_MAX + 1) if args.bundle == "-" else Path(args.bundle)
-        record = verify(bundle, args.federation, digest=args.digest, tree=True)
+        record = verify(bundle, args.federation, digest=args.pin, tree=True)
     except (NotValid, OSError) as error:
         print(error, file=sys.stderr)
         return 3 if isinstance(error, NotValid) and error.step != "trust" else 1
