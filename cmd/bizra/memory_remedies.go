@@ -75,5 +75,5 @@ func shareRemedy(cmd *cobra.Command, g *govern.Governor, r remedy.Remedy) error 
 	if err != nil {
 		return fmt.Errorf("share the remedy: %w", err)
 	}
-	return showf(cmd, receipt, "shared: `bizra patterns show %s` shows it\n", receipt.Digest)
+	return showf(cmd, receipt, "shared: `bizra pattern show %s` shows it\n", receipt.Digest)
 }

@@ -15,22 +15,22 @@ import (
 )
 
 func newPatternsCommand() *cobra.Command {
-	return group("patterns", "Share and show patterns that agents have learned",
+	return group("pattern", "Share and show patterns that agents have learned",
 		`A pattern is something that an agent has learned in its sessions. The agent puts it into words and signs it, so that other
 regions can use it. Nodes share patterns and keep those with the greatest impact, which is potential · ln(1 + observations).
 Belief, entropy and observations are claims of the agent.
 
 In a tree of federations, patterns also travel to the parent and to the children. They are then ranked by the number of
 children that report them.`,
-		`  bizra patterns list
-  bizra patterns show 7564d2…
-  bizra patterns elevate --key agent.key --name retries-help --statement "A second attempt succeeds." --belief 0.9 --entropy 0.1 --observations 40`,
+		`  bizra pattern list
+  bizra pattern show 7564d2…
+  bizra pattern elevate --key agent.key --name retries-help --statement "A second attempt succeeds." --belief 0.9 --entropy 0.1 --observations 40`,
 		newPatternsListCommand(), newPatternsShowCommand(), newPatternsElevateCommand())
 }
 
 func newPatternsListCommand() *cobra.Command {
 	c := &cobra.Command{Use: "list", Short: "List the patterns that a node keeps, first those that most children report", Args: takes(),
-		Example: "  bizra patterns list --region eu --limit 20",
+		Example: "  bizra pattern list --region eu --limit 20",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Patterns, error) {
 			flag := func(name string) string { return textFlag(cmd, name) }
 			f := client.PatternFilter{Region: flag("region"), Agent: flag("agent"), Name: flag("name")}
@@ -67,11 +67,11 @@ func oneLine(s string) string {
 }
 
 func newPatternsShowCommand() *cobra.Command {
-	c := &cobra.Command{Use: "show DIGEST", Short: "Show a pattern", Args: takes("the digest of a pattern"), Example: "  bizra patterns show 7564d2… --json",
+	c := &cobra.Command{Use: "show DIGEST", Short: "Show a pattern", Args: takes("the digest of a pattern"), Example: "  bizra pattern show 7564d2… --json",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			p, key, err := operate.Elevated(cmd.Context(), c, args[0])
 			if err != nil {
-				return ifNotFound(err, "this node has no pattern %s: `bizra patterns list` lists its patterns", args[0])
+				return ifNotFound(err, "this node has no pattern %s: `bizra pattern list` lists its patterns", args[0])
 			}
 			return showf(cmd, p, "%s, by agent %s of region %s at %s\n%s\nimpact %.4f: belief %.4f, entropy %.4f, potential %.4f, %d observations\nsession %s\nsigned by key %v\n",
 				oneLine(p.Name), p.Agent, p.Region, p.Elevated, strings.ToValidUTF8(p.Statement, "?"), p.Impact, p.Belief, p.Entropy, p.Potential, p.Observations, cmp.Or(p.Session, "-"), key)
@@ -86,9 +86,9 @@ func newPatternsElevateCommand() *cobra.Command {
 pattern. If an agent shares another pattern with the same name, the new one replaces the old one.
 
 With --session, belief, entropy and observations come from the session, unless you give them.`,
-		Example: `  bizra patterns elevate --key agent.key --name retries-help --statement "A second attempt succeeds where the first timed out." \
+		Example: `  bizra pattern elevate --key agent.key --name retries-help --statement "A second attempt succeeds where the first timed out." \
       --belief 0.9 --entropy 0.1 --observations 40
-  bizra patterns elevate --key agent.key --name steady --statement "Builds of this kind pass." --session build-17`,
+  bizra pattern elevate --key agent.key --name steady --statement "Builds of this kind pass." --session build-17`,
 		RunE: runElevate}
 	addNodeFlag(c)
 	addSignerFlags(c)

@@ -24,7 +24,7 @@ var allowed = map[string][]string{
 	"agent":        {"", "list", "show"},
 	"child":        {"", "list"},
 	"models":       {"", "why"},
-	"patterns":     {"", "list", "show"},
+	"pattern":      {"", "list", "show"},
 	"session":      {"", "history", "list", "show", "open", "step"},
 	// These, and the last two of session, work with keys and homes of their own. Developers of agents need them.
 	"dev": nil, "node": nil, "submit": nil, "keygen": nil,
