@@ -13,9 +13,9 @@ import (
 // streamKey returns the key for a connection to a multiaddr: the one that --node-key names, else the signer's, else a new one. Nodes accept
 // the keys of registered agents.
 func streamKey(cmd *cobra.Command, signer pci.Signer) (*pci.PrivateKey, error) {
-	if cmd.Flags().Changed("node-key") {
+	if cmd.Flags().Changed("connection-key") {
 		var err error
-		if signer, err = openKey(cmd, "node-key", "name the key file of a node"); err != nil {
+		if signer, err = openKey(cmd, "connection-key", "name the key file of a node"); err != nil {
 			return nil, err
 		}
 	}

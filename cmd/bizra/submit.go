@@ -65,7 +65,7 @@ func addSubmitFlags(c *cobra.Command) {
 	addNodeFlag(c)
 	restrict(c, "texts", c.Flags().String("texts", client.TextsBeside, "where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)"),
 		"it must be beside, none or plain", oneOf(client.TextsBeside, client.TextsNone, client.TextsPlain))
-	c.Flags().String("node-key", "", "key file for the connection if --node is a multiaddr: of an agent, an operator or a node that is not running (default: --key, else a new key)")
+	c.Flags().String("connection-key", "", "key file for the connection if --node is a multiaddr: of an agent, an operator or a node that is not running (default: --key, else a new key)")
 	c.Flags().String("federation", "", "federation document with the rules in force (default: ask the node)")
 }
 
