@@ -42,7 +42,7 @@ func TestLakeOnAVolume(t *testing.T) {
 	objects := render(t, everything)
 	pod := object[*appsv1.Deployment](t, objects, "Deployment acme-lake").Spec.Template.Spec
 	c := pod.Containers[0]
-	if want := []string{"export", c.VolumeMounts[0].MountPath + "/lake", "--follow", "--node=https://acme:8420"}; !slices.Equal(c.Args[:4], want) {
+	if want := []string{"export", c.VolumeMounts[0].MountPath + "/lake", "--every=1m", "--node=https://acme:8420"}; !slices.Equal(c.Args[:4], want) {
 		t.Errorf("the arguments are %q, want them to begin with %q", c.Args, want)
 	}
 	if claim := object[*corev1.PersistentVolumeClaim](t, objects, "PersistentVolumeClaim acme-lake"); pod.Volumes[0].PersistentVolumeClaim.ClaimName != claim.Name {

@@ -44,7 +44,7 @@ spec:
           args:
             - export
             - {{ $lake.location | default "/var/lib/bizra/lake" | quote }}
-            - --follow
+            - --every=1m
             - --node={{ include "bizra.scheme" . | lower }}://{{ .Release.Name }}:8420
             - --federation=/etc/bizra/federation.json
             - --metrics=:9464

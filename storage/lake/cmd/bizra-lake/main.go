@@ -49,7 +49,6 @@ type command struct {
 	out, errOut                                  io.Writer
 	nodes, options                               []string
 	backup, federation, readerKey, metrics, only string
-	follow                                       bool
 	every                                        time.Duration
 }
 
@@ -88,7 +87,7 @@ Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the table or the ledger is no
 	export := &cobra.Command{Use: "export LAKE", Short: "Append a region's certified entries to its table", RunE: c.with(c.export),
 		Long: `export checks the entries of a node or a backup against their certificate, and appends the new ones to the table
 LAKE/FEDERATION/REGION. You can interrupt it at any moment. Whoever can read the lake can read every entry.`,
-		Example: "  bizra-lake export lake\n  bizra-lake export s3://audit/lake --federation federation.json --reader-key reader.key --follow"}
+		Example: "  bizra-lake export lake\n  bizra-lake export s3://audit/lake --federation federation.json --reader-key reader.key --every 1m"}
 	verify := &cobra.Command{Use: "verify LAKE --federation FILE", Short: "Check that no row was dropped, added or changed", RunE: c.with(c.verify),
 		Long: `verify checks each table of the federation: its certificate, the root of its entries, and every column. It names the first
 row that differs. With --node or --backup, it also says how far the table is behind, and can name every changed entry.`,
@@ -103,9 +102,8 @@ row that differs. With --node or --backup, it also says how far the table is beh
 	root.MarkFlagsMutuallyExclusive("node", "backup")
 	f = export.Flags()
 	f.StringVar(&c.readerKey, "reader-key", "", "reader key (file); the command creates and renews its tokens with it, so you do not need --token")
-	f.BoolVar(&c.follow, "follow", false, "keep the table up to date until the command is stopped")
-	f.DurationVar(&c.every, "every", time.Minute, "with --follow: the pause between two exports")
-	f.StringVar(&c.metrics, "metrics", "", "with --follow: serve Prometheus metrics at this address, such as 127.0.0.1:9464")
+	f.DurationVar(&c.every, "every", 0, "run again after each interval, until the command is stopped")
+	f.StringVar(&c.metrics, "metrics", "", "with --every: serve Prometheus metrics at this address, such as 127.0.0.1:9464")
 	verify.Flags().StringVar(&c.only, "table", "", "check only this table, such as eu")
 	verify.Flags().BoolVar(&c.Moved, "moved", false, "the lake is a copy: check its own files, which an engine reads only if it is told so too")
 	return root
@@ -121,8 +119,8 @@ func (c *command) with(do func(ctx context.Context, location string) error) func
 			return usage.Errorf("name one lake: a folder, s3://bucket/prefix, or the address of a REST catalog")
 		case c.federation == "" && (given("federation") || !exports):
 			return usage.Errorf("--federation is missing or empty: name the federation document that you trust")
-		case c.every < time.Second, !c.follow && (given("every") || given("metrics")):
-			return usage.Errorf("--every and --metrics need --follow, and --every must be at least 1s")
+		case c.every < time.Second && (given("every") || given("metrics")):
+			return usage.Errorf("--every must be at least 1s, and --metrics needs it")
 		}
 		options := map[string]string{}
 		for _, o := range c.options {
@@ -189,7 +187,7 @@ func (c *command) export(ctx context.Context, location string) error {
 			fmt.Fprintf(c.out, "\nAsk it a question:\n  duckdb -c \"SELECT agent, outcome, count(*) FROM iceberg_scan('%s') GROUP BY ALL ORDER BY ALL\"\n", r.Location)
 		}
 	}
-	if !c.follow {
+	if c.every == 0 {
 		r, err := lake.Export(ctx, c.Config)
 		if err == nil {
 			show(r, nil)

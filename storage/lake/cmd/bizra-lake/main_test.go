@@ -47,7 +47,7 @@ func TestCommands(t *testing.T) {
 		{"export lake --backup ours", 0, "NOT VERIFIED"},
 		{"export lake --backup ours --federation ours/federation.json", 0, "FROM iceberg_scan("},
 		{"export lake --backup other", 3, "export to a new lake"},
-		{"export lake --backup other --follow", 3, "export to a new lake"},
+		{"export lake --backup other --every 1m", 3, "export to a new lake"},
 		{"verify lake --federation ours/federation.json", 0, "complete only up to its certificate"},
 		{"verify lake --federation ours/federation.json --backup ours --table a", 0, "0 entries behind"},
 		{"verify lake --federation ours/federation.json --table b", 1, "has no table"},
@@ -59,8 +59,8 @@ func TestCommands(t *testing.T) {
 		{"export lake --nod x", 2, "unknown flag"},
 		{"export lake --node http://x --backup ours", 2, "backup"},
 		{"export lake --option secret", 2, "KEY=VALUE"},
-		{"export lake --metrics 127.0.0.1:0", 2, "need --follow"},
-		{"export lake --follow --every 999ms", 2, "at least 1s"},
+		{"export lake --metrics 127.0.0.1:0", 2, "--metrics needs it"},
+		{"export lake --every 999ms", 2, "at least 1s"},
 	} {
 		var out strings.Builder
 		if code := run(t.Context(), strings.Fields(c.args), &out, &out); code != c.code || !strings.Contains(out.String(), c.says) {
