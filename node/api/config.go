@@ -17,11 +17,11 @@ import (
 
 // Fixed limits. Package wire has those that clients must know too.
 const (
-	HeaderBytesMax    = 16 << 10 // request line and headers
-	pathIDBytesMax    = 256      // length of a digest, an envelope id or a session id in a path
-	readersMax        = 1024
-	requestsPerSecond = 1000
-	bundlesReadMax    = 4 // bundles of entries that are read at the same time
+	HeaderBytesMax           = 16 << 10 // request line and headers
+	pathIDBytesMax           = 256      // length of a digest, an envelope id or a session id in a path
+	readersMax               = 1024
+	RequestsPerSecondDefault = 1000
+	bundlesReadMax           = 4 // bundles of entries that are read at the same time
 	// net/http allows this much more than Server.MaxHeaderBytes.
 	headerSlackBytes = 4 << 10
 
@@ -83,7 +83,7 @@ func (c Config) withDefaults() Config {
 	c.BundlesBytesMax = cmp.Or(c.BundlesBytesMax, 64<<20)
 	c.WaitsMax = cmp.Or(c.WaitsMax, 256)
 	c.StreamsMax = cmp.Or(c.StreamsMax, 64)
-	c.RequestsPerSecond = cmp.Or(c.RequestsPerSecond, requestsPerSecond)
+	c.RequestsPerSecond = cmp.Or(c.RequestsPerSecond, RequestsPerSecondDefault)
 	c.EventTimeout = cmp.Or(c.EventTimeout, 10*time.Second)
 	return c
 }

@@ -124,8 +124,8 @@ func (o *Options) checkLimits() error {
 	switch {
 	case o.minFree < 0 || o.minFree > minFreeMax:
 		return usage.Errorf("--min-free %d: it must be from 0 to %d MiB", o.minFree, minFreeMax)
-	case o.requestRate < -1 || o.requestRate > requestRateMax:
-		return usage.Errorf("--request-rate %d: it must be from -1 to %d", o.requestRate, requestRateMax)
+	case o.requestRate < 0 || o.requestRate > requestRateMax:
+		return usage.Errorf("--request-rate %d: it must be from 0 to %d", o.requestRate, requestRateMax)
 	case new(slog.Level).UnmarshalText([]byte(o.log)) != nil:
 		return usage.Errorf("--log %q: it must be debug, info, warn or error", o.log)
 	}
@@ -148,7 +148,7 @@ func ParsePin(text string) (*[32]byte, error) {
 
 // setAccess reads the options that control access over HTTP.
 func (o *Options) setAccess(cfg *api.Config) (err error) {
-	cfg.RequestsPerSecond, cfg.OpenEntries = o.requestRate, o.openEntries
+	cfg.RequestsPerSecond, cfg.OpenEntries = cmp.Or(o.requestRate, -1), o.openEntries
 	for _, text := range o.reader {
 		key, err := federation.ParseKey(text)
 		if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/internal/userfile"
+	"github.com/bizra/bizra/node/api"
 )
 
 // HTTPDefault is the default address of the HTTP API.
@@ -93,7 +94,7 @@ func NewOptions() *Options {
 	f.BoolVar(&o.oidcTrustEmail, "oidc-trust-email", false, "let an e-mail address count if the provider does not say whether it is verified")
 	f.StringArrayVar(&o.oidcRole, "oidc-role", nil, "role of people whose login has a claim, as `ROLE=CLAIM=VALUE`, such as reader=groups=developers; may be repeated")
 	f.StringVar(&o.oidcCallback, "oidc-callback", "", "URL of /login/callback as browsers see it, if the node is behind a proxy")
-	f.IntVar(&o.requestRate, "request-rate", 0, "limit of requests per second for each address and each token; -1: no limit (default: 1000)")
+	f.IntVar(&o.requestRate, "request-rate", api.RequestsPerSecondDefault, "limit of requests per second for each address and each token; 0: no limit")
 	f.BoolVar(&o.activity, "activity", true, "keep an index of what agents did, for \"bizra log\" and the page")
 	f.StringVar(&o.embeddings, "embeddings", "", "URL that makes vectors for recall, such as http://127.0.0.1:8080/v1/embeddings; it receives every memory and query")
 	f.StringVar(&o.embeddingsModel, "embeddings-model", "", "name of the model there; after a change, all vectors are made again")
