@@ -41,7 +41,8 @@ func writeCommand(b *strings.Builder, c *cobra.Command) {
 }
 
 func nodeOptionsText() string {
-	return "```text\n" + newNodeCommand().Flags().FlagUsagesWrapped(120) + "```\n"
+	node, _, _ := newRootCommand().Find([]string{"node"})
+	return "```text\n" + node.Flags().FlagUsagesWrapped(120) + "```\n"
 }
 
 // TestCLIDocument compares docs/reference/cli.md with the commands. After a change, run:

@@ -3,10 +3,13 @@ package main
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/bizra/bizra/internal/words"
 )
 
 // These functions return the value of a flag. Each command declares its flags, so a missing one is a bug.
@@ -100,6 +103,52 @@ func need(cmd *cobra.Command, name, what string) (string, error) {
 		return "", usagef("--%s is missing: %s", name, what)
 	}
 	return text, nil
+}
+
+// widenValues lets the durations of a command and those below it take days, and the lists commas.
+func widenValues(c *cobra.Command) {
+	c.Flags().VisitAll(func(f *pflag.Flag) {
+		hasCommas := slices.Contains([]string{"header", "oidc-role", "cosigner", "agent", "approver-agent"}, f.Name) // one value may have them
+		switch list, _ := f.Value.(pflag.SliceValue); {
+		case f.Value.Type() == "duration":
+			f.Value = durationValue{f.Value}
+		case f.Value.Type() == "stringArray" && !hasCommas:
+			f.Value = listValue{f.Value, list}
+		default:
+			return
+		}
+		if f.DefValue == "0s" || f.DefValue == "[]" { // the help hides these only for pflag's own types
+			f.DefValue = ""
+		}
+	})
+	for _, below := range c.Commands() {
+		widenValues(below)
+	}
+}
+
+type durationValue struct{ pflag.Value }
+
+func (v durationValue) Set(text string) error {
+	d, err := words.ParseDuration(text)
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(d.String())
+}
+
+// listValue differs from pflag's StringSlice in that it keeps an empty value. So an unset variable in a script is noticed.
+type listValue struct {
+	pflag.Value
+	pflag.SliceValue
+}
+
+func (listValue) Type() string { return "strings" }
+
+func (v listValue) Set(text string) error {
+	for part := range strings.SplitSeq(text, ",") {
+		_ = v.Value.Set(part) // any text is valid
+	}
+	return nil
 }
 
 // refuseEmptyTrust makes a command and those below it refuse an empty value for an option that says what to trust. An unset variable

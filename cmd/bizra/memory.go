@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -118,7 +119,7 @@ history. For a team's scope, it asks for the passphrase of your approver key. Th
 		RunE: withHome(runRemember)}
 	c.Flags().String("scope", memory.ScopeProject, "who reads it: "+scopeHelp)
 	c.Flags().String("replaces", "", "id of the memory that this one corrects")
-	c.Flags().String("until", "", "when it expires: a date such as 2027-03-01, or a time from now such as 72h")
+	c.Flags().String("until", "", "when it expires: a date such as 2027-03-01, or a time from now such as 3d")
 	c.Flags().StringArray("source", nil, "digest of an entry or a memory that it is based on; may be repeated")
 	return c
 }
@@ -126,10 +127,10 @@ history. For a team's scope, it asks for the passphrase of your approver key. Th
 func noteOf(cmd *cobra.Command, args []string) (n memory.Note, err error) {
 	n = memory.Note{Text: strings.Join(args, ""), Scope: textFlag(cmd, "scope"), Replaces: textFlag(cmd, "replaces"), Sources: listFlag(cmd, "source")}
 	until := textFlag(cmd, "until")
-	if d, err := time.ParseDuration(until); err == nil {
+	if d, err := words.ParseDuration(until); err == nil {
 		n.Until = time.Now().Add(d)
 	} else if n.Until, err = time.ParseInLocation(time.DateOnly, until, time.Local); err != nil && until != "" {
-		return n, usagef("--until %q: it must be a date such as 2027-03-01, or a time such as 72h", until)
+		return n, usagef("--until %q: it must be a date such as 2027-03-01, or a time such as 3d", until)
 	}
 	if len(args) > 0 && n.Text != "-" {
 		return n, nil

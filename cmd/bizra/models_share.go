@@ -19,8 +19,8 @@ func newModelsShareCommand() *cobra.Command {
 		Long: `share serves one of your models to registered agents whose owner has a licence for inference, and signs a receipt for each answer.
 It runs until you stop it. Others must be able to reach its address, because there is no relay. docs/guides/pool.md is the guide.`,
 		Example: "  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430", RunE: runModelsShare}
-	c.Flags().StringSlice("listen", nil, "`multiaddrs` to listen on, such as /ip4/0.0.0.0/tcp/4430")
-	c.Flags().StringSlice("announce", nil, "`multiaddrs` at which others reach this machine, if it is behind NAT")
+	c.Flags().StringArray("listen", nil, "`multiaddr` to listen on, such as /ip4/0.0.0.0/tcp/4430; may be repeated")
+	c.Flags().StringArray("announce", nil, "`multiaddr` at which others reach this machine, if it is behind NAT; may be repeated")
 	c.Flags().Int("max-tokens", 1024, "most tokens of one answer")
 	c.Flags().Duration("max-time", 5*time.Minute, "longest time for one answer")
 	checkFirst(c, func() error {

@@ -122,7 +122,7 @@ Environment variables:
 		switch {
 		case !errors.As(err, &invalid):
 		case invalid.GetFlag().Value.Type() == "duration":
-			err = fmt.Errorf("--%s %s: it must be a time in s, m or h, such as 90s or 24h", invalid.GetFlag().Name, invalid.GetValue())
+			err = fmt.Errorf("--%s %s: it must be a time in s, m, h or d, such as 90s or 7d", invalid.GetFlag().Name, invalid.GetValue())
 		case errors.Is(err, strconv.ErrSyntax):
 			err = fmt.Errorf("--%s %s: it must be a number", invalid.GetFlag().Name, invalid.GetValue())
 		}
@@ -151,6 +151,7 @@ Environment variables:
 	tellApart(root)
 	fitHelp(root)
 	refuseEmptyTrust(root)
+	widenValues(root)
 	return root
 }
 
