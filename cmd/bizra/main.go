@@ -1,6 +1,6 @@
 // Command bizra runs a node of a federation, and has all commands for users and operators.
 //
-// Exit codes: 0 success, 1 failure, 2 wrong usage, 3 a proof was refused or a bundle is not valid, 4 another operator must sign too.
+// Exit codes: 0 success, 1 failure, 2 wrong usage, 3 a refusal, 4 another operator must sign too, 5 a backup is not up to date.
 package main
 
 import (
@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/spf13/cobra"
 	_ "golang.org/x/crypto/x509roots/fallback" // for images without certificate authorities
 )
 
@@ -19,6 +20,7 @@ func main() { os.Exit(mainCode()) }
 func mainCode() int {
 	// With little memory, as in a small container, collect garbage more often, so that the system does not kill a busy node.
 	_, _ = memlimit.Set()
+	cobra.EnableCommandSorting = false // the help lists commands in the order in which people need them
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	return run(ctx, os.Args[1:], input{os.Stdin, ctx}, os.Stdout, os.Stderr)

@@ -133,13 +133,13 @@ Environment variables:
 		commands  []*cobra.Command
 	}{
 		{"network", "Start or join a network:", []*cobra.Command{newDevCommand(), newNodeCommand(), newPeersCommand(), newStatusCommand()}},
-		{"records", "Submit and check proofs:", []*cobra.Command{newSubmitCommand(), newSessionCommand(), newEventsCommand(), newBundleCommand(), newVerifyCommand(), newTextCommand(),
-			newAuditCommand(), newPatternsCommand(), newMarketCommand(), newKeygenCommand(), newTokenCommand()}},
+		{"records", "Submit and check proofs:", []*cobra.Command{newKeygenCommand(), newSessionCommand(), newSubmitCommand(), newEventsCommand(), newBundleCommand(), newVerifyCommand(),
+			newAuditCommand(), newTextCommand(), newPatternsCommand(), newMarketCommand()}},
 		{"agents", "Guard your agents:", []*cobra.Command{newUpCommand(), newDownCommand(), newLogCommand(), newOpenCommand(), newApprovalsCommand(), newApproveCommand(),
-			newCheckCommand(), newReplayCommand(), newConstitutionCommand(), newDoctorCommand(), newJoinCommand(), newHookCommand(), newGuardCommand(), newMCPCommand(),
-			newModelsCommand(), newMemoryCommand()}},
-		{"regions", "Operate regions and federations:", []*cobra.Command{newConfigCommand(), newFederationCommand(), newAgentCommand(), newRegionCommand(), newVoterCommand(),
-			newChildCommand(), newBackupCommand(), newRestoreCommand(), newFsckCommand()}},
+			newCheckCommand(), newReplayCommand(), newConstitutionCommand(), newDoctorCommand(), newJoinCommand(), newHookCommand()}},
+		{"doors", "Connect tools, models and memory:", []*cobra.Command{newMCPCommand(), newModelsCommand(), newMemoryCommand(), newGuardCommand()}},
+		{"regions", "Operate regions and federations:", []*cobra.Command{newFederationCommand(), newConfigCommand(), newAgentCommand(), newTokenCommand(), newVoterCommand(),
+			newChildCommand(), newBackupCommand(), newRestoreCommand(), newFsckCommand(), newRegionCommand()}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.id, Title: g.title})
 		for _, c := range g.commands {
