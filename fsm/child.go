@@ -267,8 +267,8 @@ func (m *Machine) putChild(c *childRecord, doc *federation.Document, t int64) er
 
 // setChildKeys revokes the agents of a child's former keys, and registers those of its new ones.
 //
-// A document can list any key, without proof that the child has it. So these keys are not reserved under stateKey. Otherwise a
-// child could list the key that an agent or another child is about to use.
+// It does not reserve the keys under stateKey, because a document can list any key without proof that the child owns it. A reservation
+// would let a child block a key that an agent or another child is about to register.
 func (m *Machine) setChildKeys(c *childRecord, keys []childKeys, t int64) error {
 	for _, k := range c.Keys {
 		if !slices.Contains(keys, k) {

@@ -366,8 +366,7 @@ func (e *Entry) PutsInForce() (digest [32]byte, ok bool) {
 
 // named returns the digest of the document that a proof names.
 func (e *Entry) named() (digest [32]byte) {
-	text, _ := e.Envelope.Payload.Data.Get("digest")
-	pci.DecodeHex(digest[:], text.String()) // if it is malformed, re-execution refuses the proof
+	pci.DecodeHex(digest[:], e.Envelope.Payload.Data.At("digest").String()) // if it is malformed, re-execution refuses the proof
 	return digest
 }
 

@@ -394,8 +394,7 @@ func (e *Entry) Adoption(document []byte) *Adoption {
 	if e.Kind == EntryDocument {
 		return &Adoption{Version: e.Outcome.Step.Version, Document: document, Decision: e.Outcome.Step.decision()}
 	}
-	version, _ := e.Envelope.Payload.Data.Get("version")
-	n, _ := version.Int64()
+	n, _ := e.Envelope.Payload.Data.At("version").Int64()
 	return &Adoption{Version: n, Document: document, Proof: e.Envelope}
 }
 

@@ -74,8 +74,7 @@ func CheckAdoptionProof(was, next *federation.Document, proof *pci.Envelope) err
 	default:
 		return fmt.Errorf("its proof has the action %q, which adopts no document", clip(proof.Payload.Action))
 	}
-	named, _ := proof.Payload.Data.Get("region")
-	region := named.String()
+	region := proof.Payload.Data.At("region").String()
 	var act action
 	if err := act.read(proof, region, false); err != nil {
 		return fmt.Errorf("its proof: %w", err)

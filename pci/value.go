@@ -139,6 +139,14 @@ func (v Value) Get(name string) (member Value, ok bool) {
 	return Value{}, false
 }
 
+// At follows a path of names through nested objects. It returns null if a member is missing.
+func (v Value) At(path ...string) Value {
+	for _, name := range path {
+		v, _ = v.Get(name)
+	}
+	return v
+}
+
 // AppendCanonical appends the canonical form.
 func (v Value) AppendCanonical(dst []byte) []byte {
 	if v.kind == NullKind {

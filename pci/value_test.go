@@ -65,6 +65,13 @@ func TestValueReads(t *testing.T) {
 	}
 }
 
+func TestValueAt(t *testing.T) {
+	v := parse(t, `{"a":{"b":"c"}}`)
+	if v.At() != v || v.At("a", "b").String() != "c" || v.At("a", "b", "c") != (Value{}) || v.At("x", "b") != (Value{}) {
+		t.Errorf("got %v, %v, %v and %v; want the object, c, null and null", v.At(), v.At("a", "b"), v.At("a", "b", "c"), v.At("x", "b"))
+	}
+}
+
 func TestValueOfAnotherKind(t *testing.T) {
 	for _, text := range []string{`null`, `true`, `1`, `"1"`, `[]`, `{}`} {
 		v := parse(t, text)

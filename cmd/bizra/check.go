@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/relay"
 	"github.com/bizra/bizra/service/userdir"
@@ -71,7 +72,7 @@ func writeCheck(w io.Writer, j *govern.Judgement) {
 		line("decision", "stopped by rule %s", j.Rule)
 	}
 	for i, e := range j.Effects {
-		line(map[bool]string{true: "effects"}[i == 0], "%s", effectText(e))
+		line(map[bool]string{true: "effects"}[i == 0], "%s", words.Does(e))
 	}
 	if j.Rule != "" {
 		line("matched", "%s", j.Part)

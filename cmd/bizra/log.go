@@ -315,20 +315,7 @@ func mainEffect(c *client.Call) string {
 	if c.Main == nil {
 		return "none"
 	}
-	return effectText(*c.Main)
-}
-
-func effectText(e effect.Effect) string {
-	if e.Label == "" {
-		return words.Effect(e)
-	}
-	if e.Does == "send" && strings.HasPrefix(e.Label, "model-") {
-		return "sends" + strings.TrimPrefix(e.String(), "send")
-	}
-	if e.What == "money" { // its label is usually an amount, such as "small"
-		return words.Effect(e) + " (" + e.Label + ")"
-	}
-	return words.Effect(e) + " in " + e.Label
+	return words.Does(*c.Main)
 }
 
 // outcome returns the decision about a call, and what else stopped it.

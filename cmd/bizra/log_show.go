@@ -117,7 +117,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 		if i > 0 {
 			name = " "
 		}
-		line(name, "%s", effectText(e))
+		line(name, "%s", words.Does(e))
 	}
 	line("declared", "%s", s.Declared)
 	line("version", "%s", s.Definition)

@@ -98,20 +98,18 @@ func (p *receiptPrinter) writeGates(r *client.Receipt, env *pci.Envelope, line f
 
 // subject says what a proof is about.
 func subject(env *pci.Envelope) string {
-	id, _ := env.Payload.Data.Get("session")
-	to, _ := env.Payload.Data.Get("to")
+	data := env.Payload.Data
 	switch env.Payload.Action {
 	case fsm.ActionSessionOpen:
-		return "opening of session " + id.String()
+		return "opening of session " + data.At("session").String()
 	case fsm.ActionSessionTransition:
 		way, word := "", " through "
-		via, _ := env.Payload.Data.Get("via")
-		for _, state := range via.Elems() {
+		for _, state := range data.At("via").Elems() {
 			way, word = way+word+state.String(), " and "
 		}
-		return fmt.Sprintf("step of session %s%s to %s", id.String(), way, to.String())
+		return fmt.Sprintf("step of session %s%s to %s", data.At("session").String(), way, data.At("to").String())
 	}
-	if child, ok := env.Payload.Data.Get("child"); ok && strings.HasPrefix(env.Payload.Action, "child.") {
+	if child, ok := data.Get("child"); ok && strings.HasPrefix(env.Payload.Action, "child.") {
 		return env.Payload.Action + " of child " + child.String()
 	}
 	return env.Payload.Action
@@ -120,8 +118,7 @@ func subject(env *pci.Envelope) string {
 // entryOf returns the parts of a proof that the gates judge.
 func entryOf(r *client.Receipt, env *pci.Envelope) *client.Entry {
 	data := env.Payload.Data
-	to, _ := data.Get("to")
-	e := &client.Entry{Receipt: r, To: to.String(), Claims: &client.Claims{SNR: env.Metadata.SNRScore, Ihsan: env.Metadata.IhsanScore},
+	e := &client.Entry{Receipt: r, To: data.At("to").String(), Claims: &client.Claims{SNR: env.Metadata.SNRScore, Ihsan: env.Metadata.IhsanScore},
 		Sent: &client.Sent{Effects: effect.Read(pci.ReadObject(data))}}
 	e.Claims.ReadResource(data)
 	return e

@@ -104,7 +104,7 @@ func writeReplay(w io.Writer, r *hook.Report) {
 	for _, e := range r.Interruptions {
 		var effects []string
 		for _, f := range e.Effects {
-			effects = append(effects, effectText(f))
+			effects = append(effects, words.Does(f))
 		}
 		fmt.Fprintf(w, "\n%s  %s by rule %s\n  folder   %s\n  %-8s %s\n  matched  %s\n  effects  %s\n", visible(e.Time), e.Decision, e.Rule,
 			visible(e.Folder), visible(e.Tool), visible(e.Command), visible(e.Part), strings.Join(effects, "; "))

@@ -209,8 +209,7 @@ func verify(cmd *cobra.Command, text []byte, doc *federation.Document, earlier b
 		}
 	}
 	if e := found.Entry; v.Valid && e != nil && e.Envelope != nil && e.Outcome.Code == pci.Success {
-		meta, _ := e.Envelope.Payload.Data.Get("meta")
-		claim, _ := meta.Get("inference")
+		claim := e.Envelope.Payload.Data.At("meta", "inference")
 		if _, answered := e.Envelope.Payload.Data.Get("spent"); answered && json.Unmarshal(claim.AppendCanonical(nil), &v.Inference) != nil {
 			v.Inference = nil
 		}

@@ -124,10 +124,7 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	if e.Kind != fsm.EntryProof || e.Envelope == nil || e.Outcome.Code != pci.Success || e.Region != regionName {
 		return refused("it is not an accepted proof of region %q", regionName)
 	}
-	text := func(name string) string {
-		m, _ := e.Envelope.Payload.Data.Get(name)
-		return m.String()
-	}
+	text := func(name string) string { return e.Envelope.Payload.Data.At(name).String() }
 	if op := text("op"); e.Envelope.Payload.Action != fsm.ActionRegionVoter || op != fsm.VoterAdd && op != fsm.VoterReplace {
 		return refused("it does not add a voter")
 	}

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -258,4 +259,15 @@ func FuzzOpen(f *testing.F) {
 			t.Fatalf("opened %q, which nobody signed", text)
 		}
 	})
+}
+
+func TestSigners(t *testing.T) {
+	for text, want := range map[string][]string{
+		"dev/a\n7\n\n— dev/a x/y\n— dev/b x/y\n— dev/c/2 z\n— witness.example/dev z\n": {"a", "b", "c"},
+		"": nil,
+	} {
+		if got := checkpoint.Signers(text); !slices.Equal(got, want) {
+			t.Errorf("the signers of %q are %q, want %q", text, got, want)
+		}
+	}
 }

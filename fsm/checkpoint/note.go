@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"strings"
 
 	"golang.org/x/mod/sumdb/note"
 
@@ -73,6 +74,19 @@ func CheckForm(signed []byte, n *note.Note) error {
 		return errors.New("a signature line is repeated")
 	}
 	return nil
+}
+
+// Signers returns the regions that a certificate names, in its order: first the origin. It verifies nothing, and leaves out witnesses
+// from outside the federation.
+func Signers(certificate string) []string {
+	regions := []string{}
+	federation, _, _ := strings.Cut(certificate, "/")
+	for line := range strings.Lines(certificate) {
+		if rest, ok := strings.CutPrefix(line, "— "+federation+"/"); ok {
+			regions = append(regions, rest[:strings.IndexAny(rest+" ", " /")])
+		}
+	}
+	return regions
 }
 
 // Open parses a checkpoint note with this origin line and verifies its signature. An error wraps [ErrNote] or [ErrBody].

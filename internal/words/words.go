@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/sdk/wire"
@@ -33,6 +34,11 @@ func DecisionOf(c *wire.Call) string {
 // Effect describes an effect without its label: "deletes all data".
 func Effect(e effect.Effect) string {
 	e.Label = ""
+	return Does(e)
+}
+
+// Does describes an effect with its label: "deletes all data in production".
+func Does(e effect.Effect) string {
 	verb, rest, _ := strings.Cut(e.String(), " ")
 	return verb + "s " + rest
 }
@@ -64,6 +70,20 @@ func Number(n int64) string {
 		return small[n]
 	}
 	return fmt.Sprint(n)
+}
+
+// List returns "a, b and c".
+func List(items []string) string {
+	if last := len(items) - 1; last > 0 {
+		return strings.Join(items[:last], ", ") + " and " + items[last]
+	}
+	return strings.Join(items, "")
+}
+
+// Capital makes the first letter of a text a capital.
+func Capital(text string) string {
+	_, size := utf8.DecodeRuneInString(text)
+	return strings.ToUpper(text[:size]) + text[size:]
 }
 
 // Clip shortens a text that has more than limit bytes, and marks the cut.

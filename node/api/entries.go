@@ -135,7 +135,7 @@ func (s *Server) oneEntry(r *http.Request, a args) (*reply, error) {
 		}
 		shown := v.entryOf(r, e, attested)
 		if shown.Sent != nil {
-			shown.Sent.Description = textOf(member(e.Envelope.Payload.Data, "meta", "description"))
+			shown.Sent.Description = textOf(e.Envelope.Payload.Data.At("meta", "description"))
 			s.addTexts(e.Index, &shown.Sent.Reason, &shown.Sent.Description)
 		}
 		return jsonReply(shown, nil)
@@ -160,13 +160,6 @@ func (s *Server) addTexts(index int64, fields ...*string) bool {
 	return true
 }
 
-func member(v pci.Value, names ...string) pci.Value {
-	for _, name := range names {
-		v, _ = v.Get(name)
-	}
-	return v
-}
-
 // textOf returns a text, or the digest that stands for it.
 func textOf(v pci.Value) string {
 	if d, ok := detached.ParseDigest(v); ok {
@@ -186,24 +179,24 @@ func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry 
 	data, receipt := e.Envelope.Payload.Data, v.ReceiptOf(e)
 	shown.Receipt, shown.Claims = receipt.Public(attested), &wire.Claims{SNR: e.Envelope.Metadata.SNRScore, Ihsan: e.Envelope.Metadata.IhsanScore}
 	if shown.Session != "" && shown.Action != fsm.ActionSessionOpen {
-		for _, state := range member(data, "via").Elems() {
+		for _, state := range data.At("via").Elems() {
 			shown.Via = append(shown.Via, state.String())
 		}
 		shown.Claims.ReadResource(data)
-		if observation, ok := member(data, "observation").Float64(); ok {
+		if observation, ok := data.At("observation").Float64(); ok {
 			shown.Claims.Observation = &observation
 		}
-		shown.Claims.Tokens, _ = member(data, "use", "tokens").Int64()
-		shown.Claims.TimeMillis, _ = member(data, "use", "time_ms").Int64()
-		shown.Claims.SpentTokens, _ = member(data, "spent", "tokens").Int64()
+		shown.Claims.Tokens, _ = data.At("use", "tokens").Int64()
+		shown.Claims.TimeMillis, _ = data.At("use", "time_ms").Int64()
+		shown.Claims.SpentTokens, _ = data.At("spent", "tokens").Int64()
 		shown.Claims.TookMillis = activity.TookMillis(data)
 	}
 	if v.mayShow(r, e.Index) == nil {
-		shown.Sent = &wire.Sent{Operation: member(data, "operation").String(), Type: member(data, "operation_type").String(), Name: member(data, "name").String(),
-			Reason: textOf(member(data, "reason")), Effects: effect.Read(pci.ReadObject(data)),
-			Model: words.Clip(member(data, "meta", "inference", "model").String(), 128), Tier: words.Clip(member(data, "meta", "inference", "tier").String(), 16)}
+		shown.Sent = &wire.Sent{Operation: data.At("operation").String(), Type: data.At("operation_type").String(), Name: data.At("name").String(),
+			Reason: textOf(data.At("reason")), Effects: effect.Read(pci.ReadObject(data)),
+			Model: words.Clip(data.At("meta", "inference", "model").String(), 128), Tier: words.Clip(data.At("meta", "inference", "tier").String(), 16)}
 		if shown.Session == "" {
-			shown.Sent.Name = cmp.Or(shown.Sent.Name, member(data, "agent_id").String(), member(data, "to").String(), member(data, "scope").String(), member(data, "child").String())
+			shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(), data.At("scope").String(), data.At("child").String())
 		}
 	}
 	return shown

@@ -125,7 +125,7 @@ func (h *history) adopt(text []byte, proofs []*pci.Envelope) bool {
 		was, _ := h.document.Region(h.region)
 		same := slices.Equal(was.Operators, now.Operators) && was.OperatorsNeeded == now.OperatorsNeeded && was.RecoveryKey == now.RecoveryKey
 		digest := fmt.Sprintf("%x", next.Digest())
-		ok = same || h.signed(slices.DeleteFunc(slices.Clone(proofs), func(p *pci.Envelope) bool { return textOf(p, "digest") != digest }))
+		ok = same || h.signed(slices.DeleteFunc(slices.Clone(proofs), func(p *pci.Envelope) bool { return p.Payload.Data.At("digest").String() != digest }))
 	} else {
 		ok = next.Previous == h.document.Digest()
 	}
@@ -144,7 +144,7 @@ func (h *history) signed(proofs []*pci.Envelope) bool {
 	operators := map[federation.Key]bool{}
 	for _, p := range proofs {
 		sender, data := federation.Key(p.Sender.PublicKey), p.Payload.Data
-		if textOf(p, "region") != h.region {
+		if data.At("region").String() != h.region {
 			continue
 		}
 		if r.IsRecoveryKey(sender) {
@@ -161,10 +161,10 @@ func (h *history) signed(proofs []*pci.Envelope) bool {
 
 func (h *history) changeVoters(p *pci.Envelope) {
 	key := func(name string) federation.Key {
-		k, _ := federation.ParseKey(textOf(p, name)) // no node has the zero key
+		k, _ := federation.ParseKey(p.Payload.Data.At(name).String()) // no node has the zero key
 		return k
 	}
-	at, op := time.UnixMicro(p.TimestampMicros()), textOf(p, "op")
+	at, op := time.UnixMicro(p.TimestampMicros()), p.Payload.Data.At("op").String()
 	switch {
 	case at.Before(h.recovered.Add(-clockSkew)): // the region has lost this entry
 	case p.Payload.Action == fsm.ActionRegionRecover:
@@ -183,13 +183,4 @@ func (h *history) changeVoters(p *pci.Envelope) {
 			h.votes[key("node")] = true
 		}
 	}
-}
-
-// textOf returns a member of a proof's data, or "".
-func textOf(p *pci.Envelope, name string) string {
-	v, ok := p.Payload.Data.Get(name)
-	if !ok {
-		return ""
-	}
-	return v.String()
 }

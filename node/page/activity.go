@@ -86,7 +86,7 @@ func (r row) Verdict() string {
 	if r.Changed {
 		return "Log changed"
 	}
-	return capital(words.DecisionOf(r.Call))
+	return words.Capital(words.DecisionOf(r.Call))
 }
 
 // byRule reports whether the call was stopped, or waits, because of its main effect.
@@ -316,7 +316,7 @@ func (s *sums) facets(f *filter) []facet {
 	effects := []choice{{Text: "Any effect"}, {Text: "reads", Link: "read"}, {Text: "changes", Link: "write"}, {Text: "runs", Link: "run"}, {Text: "sends", Link: "send"}, {Text: "deletes", Link: "delete"}}
 	return []facet{
 		f.periods("/activity"),
-		f.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string { return capital(words.Decision(d)) })...),
+		f.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string { return words.Capital(words.Decision(d)) })...),
 		f.facet("/activity", "agent", "Agent", counted("Any agent", s.agents, same)...),
 		f.facet("/activity", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),
 	}

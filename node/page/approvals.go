@@ -103,7 +103,7 @@ func (h *Handler) approvalsContent(q *request, id, digest, step, fault string) (
 		switch {
 		case w.ID != id || w.Approved || w.Warning != "" && step != "deny":
 		case digest != "" && digest != w.Digest:
-			p.Fault = capital(ErrChanged.Error()) + "."
+			p.Fault = words.Capital(ErrChanged.Error()) + "."
 		default:
 			a.Step, a.Fault, p.Fault = step, fault, ""
 		}
@@ -157,10 +157,10 @@ func newAsk(q *request, w Waiting) ask {
 		}
 	}
 	if len(w.Effects) > 0 {
-		a.Title = capital(words.To(slices.MinFunc(w.Effects, effect.BySeverity)))
+		a.Title = words.Capital(words.To(slices.MinFunc(w.Effects, effect.BySeverity)))
 	}
 	for _, e := range w.Effects {
-		t := touch{Text: capital(words.To(effect.Effect{Does: e.Does, What: e.What, Where: e.Where, Whole: e.Whole})), Note: e.Label}
+		t := touch{Text: words.Capital(words.To(effect.Effect{Does: e.Does, What: e.What, Where: e.Where, Whole: e.Whole})), Note: e.Label}
 		if e.Does == "delete" && e.Lost {
 			t.Note, t.Class, a.Final = "cannot be undone", "wait", true
 		}
@@ -219,7 +219,7 @@ func (h *Handler) decide(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h.serve(w, r, func(q *request) (*content, error) {
-		c, err2 := h.approvalsContent(q, id, digest, step, capital(err.Error())+".")
+		c, err2 := h.approvalsContent(q, id, digest, step, words.Capital(err.Error())+".")
 		if err2 == nil {
 			c.status = http.StatusUnprocessableEntity
 		}

@@ -5,8 +5,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -99,9 +97,4 @@ func plural(n int, one, many string) string {
 		return one
 	}
 	return many
-}
-
-func capital(text string) string {
-	r, size := utf8.DecodeRuneInString(text)
-	return string(unicode.ToUpper(r)) + text[size:]
 }

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -183,7 +184,7 @@ func (c *certificate) Who() string {
 	case n == 1:
 		return "Region " + c.Signers[0]
 	case n > 1 && n <= signersNamedMax:
-		return "Regions " + strings.Join(c.Signers[:n-1], ", ") + " and " + c.Signers[n-1]
+		return "Regions " + words.List(c.Signers)
 	}
 	return fmt.Sprint(len(c.Signers), " regions")
 }
@@ -195,14 +196,9 @@ func (h *Handler) certificates(q *request, entry int64, limit int) (list []*cert
 		return nil
 	}
 	for _, signed := range page.Certificates {
-		c := &certificate{Last: signed.Size - 1}
-		for i, line := range strings.Split(signed.Note, "\n") {
-			if i == 2 { // after the origin line and the size
-				c.Root = line
-			}
-			if rest, is := strings.CutPrefix(line, "— "+q.state.Federation+"/"); is { // outside witnesses sign too
-				c.Signers = append(c.Signers, rest[:strings.IndexAny(rest+" ", " /")])
-			}
+		c := &certificate{Last: signed.Size - 1, Signers: checkpoint.Signers(signed.Note)}
+		if lines := strings.SplitN(signed.Note, "\n", 4); len(lines) > 2 {
+			c.Root = lines[2] // after the origin line and the size
 		}
 		list = append(list, c)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node/page/look"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -58,7 +59,7 @@ func (h *Handler) market(q *request) (*content, error) {
 		return nil, err
 	}
 	if p.Refused, err = region.Entries(ctx, client.EntryQuery{Gate: client.GateGini, Limit: refusedRows}, q.token); err != nil {
-		p.Fault = capital(reasonOf(err))
+		p.Fault = words.Capital(reasonOf(err))
 	}
 	var hour, settled []look.Point
 	for _, s := range network.Samples {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -56,14 +57,14 @@ func (h *Handler) models(q *request) (_ *content, err error) {
 	case isClosed(err):
 		p.Closed = cmp.Or(q.logFlags, "--node URL")
 	case err != nil:
-		p.Fault = capital(reasonOf(err))
+		p.Fault = words.Capital(reasonOf(err))
 	default:
 		p.Models = *recorded
 	}
 	var here []Backend
 	if h.cfg.Backends != nil {
 		if here, err = h.cfg.Backends(q.Context()); err != nil {
-			p.Broken = capital(err.Error())
+			p.Broken = words.Capital(err.Error())
 		}
 	}
 	for _, t := range p.Tiers {

@@ -246,7 +246,7 @@ func (p *networkPage) addFigures(n *client.Network) {
 func (h *Handler) evidence(w http.ResponseWriter, r *http.Request) {
 	e, err := h.cfg.Region.Evidence(r.Context(), r.PathValue("region"))
 	if err != nil {
-		http.Error(w, capital(reasonOf(err)), map[bool]int{true: http.StatusNotFound, false: http.StatusBadGateway}[errors.Is(err, client.ErrNotFound)])
+		http.Error(w, words.Capital(reasonOf(err)), map[bool]int{true: http.StatusNotFound, false: http.StatusBadGateway}[errors.Is(err, client.ErrNotFound)])
 		return
 	}
 	w.Header().Set("Content-Type", client.MediaJSON)

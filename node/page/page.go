@@ -148,7 +148,7 @@ func (h *Handler) load() {
 	}
 	h.version = hex.EncodeToString(sum.Sum(nil)[:6])
 	own, _ := fs.Glob(files, "templates/*.html")
-	shared := template.Must(template.New("").Funcs(docsFuncs()).Funcs(template.FuncMap{"prose": prose, "number": number, "capital": capital, "sessionPath": sessionPath, "score": words.Score}).ParseFS(files, "templates/shared/*.html"))
+	shared := template.Must(template.New("").Funcs(docsFuncs()).Funcs(template.FuncMap{"prose": prose, "number": number, "capital": words.Capital, "sessionPath": sessionPath, "score": words.Score}).ParseFS(files, "templates/shared/*.html"))
 	for _, file := range own {
 		h.pages[strings.TrimSuffix(path.Base(file), ".html")] = template.Must(template.Must(shared.Clone()).ParseFS(files, file))
 	}
@@ -334,10 +334,10 @@ func (h *Handler) failed(r *http.Request, err error) *content {
 	case errors.Is(err, client.ErrNotFound) && r.PathValue("id") != "": // a list is missing only if the node has no index
 		c.status, p.Lead, p.Text = http.StatusNotFound, "There is no such "+one+".", "It may be on the record of another region or machine."
 	case filtered || refusal.Status == http.StatusBadRequest:
-		c.status, p.Lead, p.Text = http.StatusBadRequest, "This address selects no "+many+".", capital(reasonOf(err))
+		c.status, p.Lead, p.Text = http.StatusBadRequest, "This address selects no "+many+".", words.Capital(reasonOf(err))
 	default:
 		h.cfg.Log.Warn("a page could not be made", "path", r.URL.Path, "error", err)
-		c.status, p.Lead, p.Text = http.StatusBadGateway, "This cannot be shown now.", capital(reasonOf(err))
+		c.status, p.Lead, p.Text = http.StatusBadGateway, "This cannot be shown now.", words.Capital(reasonOf(err))
 	}
 	return c
 }

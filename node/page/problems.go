@@ -39,7 +39,7 @@ const (
 // problems lists everything that needs a person, the most urgent first.
 func (h *Handler) problems(q *request) []Problem {
 	if err := q.state.err; err != nil {
-		return []Problem{{now, "The region does not answer", "Agents are still guarded on their machines, and their records wait there. " + capital(reasonOf(err)), h.cfg.Unreachable}}
+		return []Problem{{now, "The region does not answer", "Agents are still guarded on their machines, and their records wait there. " + words.Capital(reasonOf(err)), h.cfg.Unreachable}}
 	}
 	return q.state.problems()
 }
@@ -72,7 +72,7 @@ func (s *regionView) ownProblems() (list []Problem) {
 	if s.Role == client.RoleVoter && s.Raft.Leader == "" {
 		add(now, "No voter leads region "+s.Region, "The region records nothing until most of its voters answer. Agents are still guarded, and their records wait.", "Start the voters that are down.")
 	} else if !s.Ready {
-		add(now, s.Node+" is not ready", capital(s.Reason)+".", "Wait a moment. If this lasts, see its log.")
+		add(now, s.Node+" is not ready", words.Capital(s.Reason)+".", "Wait a moment. If this lasts, see its log.")
 	}
 	if d := s.Disk; d != nil {
 		switch {
@@ -202,7 +202,7 @@ func (s *regionView) federationProblems() (list []Problem) {
 		case r.Diverged != "":
 			add(now, "The record of region "+r.Region+" breaks the rules", "This region repeated one of its decisions with another result, and no longer attests its records.", "Ask its operators which version of bizra they run.")
 		case r.Refuses != "":
-			add(now, "Region "+r.Region+" refuses to attest region "+s.Region, capital(strings.TrimSuffix(r.Refuses, "."))+".", "Ask its operators.")
+			add(now, "Region "+r.Region+" refuses to attest region "+s.Region, words.Capital(strings.TrimSuffix(r.Refuses, "."))+".", "Ask its operators.")
 		case r.Blamed != "":
 			add(today, "Most nodes of region "+r.Region+" send a record that cannot be repeated", "This region does not attest it until this ends.", "Ask its operators.")
 		case r.Silent:

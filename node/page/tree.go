@@ -23,7 +23,7 @@ type treePart struct {
 func (h *Handler) tree(q *request) *treePart {
 	tree, err := h.cfg.Region.TreeSummary(q.Context())
 	if err != nil {
-		return &treePart{Error: capital(reasonOf(err))}
+		return &treePart{Error: words.Capital(reasonOf(err))}
 	}
 	t := &treePart{TreeSummary: *tree, Hidden: max(0, len(tree.Children)-childrenShownMax), q: q}
 	for i := range t.Children {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/gossip/members"
@@ -290,8 +291,9 @@ func (rp *Reporter) Network() *wire.Network {
 	}
 	for _, name := range rp.Roster.Document().RegionNames() {
 		sum, cert := summaries[name], rp.Certificates.Newest(name)
+		signers := checkpoint.Signers(string(cert.Note))
 		r := wire.NetworkRegion{Region: name, Voters: sum.Voters, VotersAlive: sum.VotersAlive, RTTMillis: nearest[name], Certified: cert.Size,
-			Cosigners: cosigners(cert.Note), Time: timeOf(cert.Note, time.Now())}
+			Cosigners: signers[min(1, len(signers)):], Time: timeOf(cert.Note, time.Now())}
 		if sum.Leader != "" {
 			r.Leader = cmp.Or(names[sum.Leader.String()].Name, sum.Leader.String())
 		}
@@ -310,16 +312,6 @@ func timeOf(certificate []byte, now time.Time) outcome.Time {
 		return 0
 	}
 	return outcome.Time(min(c.TimeMillis, now.UnixMilli()))
-}
-
-// cosigners returns the regions that cosigned a verified certificate. Each has a line "— federation/region[/generation] signature" after the origin's.
-func cosigners(certificate []byte) []string {
-	regions, lines := []string{}, strings.Split(string(certificate), "\n— ")
-	for _, line := range lines[min(2, len(lines)):] {
-		_, rest, _ := strings.Cut(line, "/")
-		regions = append(regions, rest[:max(0, strings.IndexAny(rest, "/ "))])
-	}
-	return regions
 }
 
 // Federation returns this node's knowledge about the next federation document.

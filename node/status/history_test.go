@@ -1,7 +1,6 @@
 package status
 
 import (
-	"slices"
 	"testing"
 	"time"
 
@@ -50,11 +49,5 @@ func TestSilentRegions(t *testing.T) {
 		if markSilent(s, now); s.Regions[0].Silent != c.want {
 			t.Errorf("%+v: silent is %t", c, !c.want)
 		}
-	}
-}
-
-func TestCosigners(t *testing.T) {
-	if got := cosigners([]byte("dev/a\n7\n\n— dev/a x/y\n— dev/b x/y\n— dev/c/2 z\n")); !slices.Equal(got, []string{"b", "c"}) {
-		t.Errorf("the cosigners are %q, want b and c", got)
 	}
 }

@@ -101,11 +101,9 @@ type Claims struct {
 
 // ReadResource sets Resource and Units from the payload.data of a transition.
 func (c *Claims) ReadResource(data pci.Value) {
-	needs, _ := data.Get("resource")
-	kind, _ := needs.Get("type")
-	units, _ := needs.Get("quantity")
-	c.Resource = kind.String()
-	c.Units, _ = units.Int64()
+	needs := data.At("resource")
+	c.Resource = needs.At("type").String()
+	c.Units, _ = needs.At("quantity").Int64()
 }
 
 // Sent is what an agent wrote into a proof. A text is "sha256:" and its digest if it was erased, or if this node is no voter. A list

@@ -94,13 +94,11 @@ func (d *Details) compare(e *fsm.Entry, now *federation.Document) {
 	}
 	d.Recorded = time.UnixMilli(e.ClockMillis()).UTC().Format("2006-01-02T15:04:05.000Z") // a laptop of a team has no other source
 	hash := e.Envelope.Payload.PolicyHash
-	meta, _ := e.Envelope.Payload.Data.Get("meta")
-	judgedBy, _ := meta.Get("judged_by")
 	d.Rules = "constitution " + hash[:min(len(hash), 8)] + ", in force now"
 	if hash != now.Constitution.PolicyHash() {
 		d.Rules = "constitution " + hash[:min(len(hash), 8)] + ", replaced since: `bizra log --tool federation` lists the changes"
 	}
-	if old := judgedBy.String(); old != "" && old != hash {
+	if old := e.Envelope.Payload.Data.At("meta", "judged_by").String(); old != "" && old != hash {
 		d.Rules = "constitution " + old[:min(len(old), 8)] + " on the agent's machine; the region checked the record by " + d.Rules
 	}
 	if d.governor == nil {

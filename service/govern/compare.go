@@ -47,17 +47,12 @@ type Logged struct {
 
 // LoggedIn reads the data of a proof. The ID is "" if the proof is not about a call in a log.
 func LoggedIn(data pci.Value) (l Logged) {
-	meta, _ := data.Get("meta")
-	log, _ := meta.Get("log")
-	text := func(of pci.Value, name string) string {
-		v, _ := of.Get(name)
-		return v.String()
-	}
+	meta, log := data.At("meta"), data.At("meta", "log")
+	text := func(of pci.Value, name string) string { return of.At(name).String() }
 	home, _, _ := strings.Cut(strings.TrimPrefix(text(data, "session"), "hook-"), "-")
 	l = Logged{ID: text(log, "id"), At: text(meta, "at"), home: home, Digest: text(log, "digest"), Result: text(meta, "result"), Click: text(data, "approval") == ApprovalClick}
 	l.answer = text(meta, "answer")
-	observed, _ := data.Get("observation")
-	f, judged := observed.Float64()
+	f, judged := data.At("observation").Float64()
 	switch verdict := text(meta, "verdict"); {
 	case l.Result != "":
 	case verdict == verdictDenied || verdict == verdictWithheld:

@@ -100,15 +100,10 @@ func (g *Governor) record(tool string, text []byte, private bool) (r recorded, h
 // fullTexts returns the members of payload.data that have a full text. They are sent beside the envelope, even if the configuration has
 // changed since. All other texts are constants of this package.
 func fullTexts(data pci.Value) (members []string) {
-	full := func(in pci.Value, name string) bool {
-		r, _ := in.Get(name)
-		_, is := r.Get("text")
-		return is
-	}
-	if full(data, "input") {
+	if _, full := data.At("input").Get("text"); full {
 		members = append(members, "input")
 	}
-	if meta, _ := data.Get("meta"); full(meta, "output") {
+	if _, full := data.At("meta", "output").Get("text"); full {
 		members = append(members, "meta.output")
 	}
 	return members

@@ -11,6 +11,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node/page/look"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -31,7 +32,7 @@ func render(w io.Writer, name string, data any) error {
 		"n":   func(n any) string { return sprintf("%d", n) },
 		"pct": func(part float64) string { return fmt.Sprintf("%.1f%%", 100*part) },
 		"of":  func(part, all int) float64 { return float64(part) / float64(max(1, all)) },
-		"ms":  ms, "size": size, "duration": duration, "percent": percent, "sprintf": sprintf, "capital": capital, "count": count, "share": share, "list": list,
+		"ms":  ms, "size": size, "duration": duration, "percent": percent, "sprintf": sprintf, "capital": words.Capital, "count": count, "share": share, "list": words.List,
 	}).Parse(page)
 	if err != nil {
 		return fmt.Errorf("report: page: %w", err)

@@ -3,6 +3,8 @@ package report
 import (
 	"maps"
 	"slices"
+
+	"github.com/bizra/bizra/internal/words"
 )
 
 // Laptops describes how the first region served its laptops.
@@ -33,6 +35,6 @@ func (l *Laptops) Facts() []Step {
 		{Title: "at once", Text: "Time to commit: " + seconds(l.AtOnceMS)},
 		{Title: "later", Text: "Time to commit: " + seconds(l.WorkingMS)},
 		{Title: "rules", Text: "Read again after: " + seconds(l.RulesAgeMS)},
-		{Title: "peak", Text: "Connections: " + list(peaks) + "."},
+		{Title: "peak", Text: "Connections: " + words.List(peaks) + "."},
 	}
 }

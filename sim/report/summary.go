@@ -5,6 +5,8 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/bizra/bizra/internal/words"
 )
 
 // Summary says in one sentence what happened. Whatever went wrong comes first.
@@ -29,7 +31,7 @@ func (r *Report) Summary() string {
 	}
 	var before string
 	if len(r.Lies) > 0 {
-		before, world = capital(r.lied()), "the "+count(r.Honest(), "honest region")
+		before, world = words.Capital(r.lied()), "the "+count(r.Honest(), "honest region")
 	} else if len(r.Faults) > 0 {
 		before = "The run had " + count(len(r.Faults), "fault")
 	}
@@ -50,7 +52,7 @@ func (r *Report) Summary() string {
 	if r.status("survive") == StatusHeld {
 		did = append(did, "lost none")
 	}
-	return before + world + " " + list(did) + "."
+	return before + world + " " + words.List(did) + "."
 }
 
 // lied says who lied, and whether that was found.
@@ -99,15 +101,15 @@ type Step struct {
 
 // Story returns three steps: the lie, its discovery and the conviction.
 func (r *Report) Story(l Lie) []Step {
-	steps := []Step{{sprintf("%.3f s: the lie", l.At), capital(regions(l.Regions)) + " " + l.Did + ".", true},
+	steps := []Step{{sprintf("%.3f s: the lie", l.At), words.Capital(regions(l.Regions)) + " " + l.Did + ".", true},
 		{"Not found", "No honest region raised an alarm.", false},
 		{"Not convicted", "No honest region recorded evidence, which takes two signed checkpoints that contradict each other.", false}}
 	if l.Found != nil {
-		steps[1] = Step{sprintf("%.3f s: found by %s", l.Found.At, l.FoundBy), capital(l.Found.What) + ".", true}
+		steps[1] = Step{sprintf("%.3f s: found by %s", l.Found.At, l.FoundBy), words.Capital(l.Found.What) + ".", true}
 	}
 	if len(l.Convicted) > 0 {
 		steps[2] = Step{sprintf("%.3f s: convicted", l.ConvictedAt),
-			sprintf("%s honest regions have recorded evidence, and no longer sign for %s.", capital(share(l.ConvictedBy, r.Honest())), list(l.Convicted)), true}
+			sprintf("%s honest regions have recorded evidence, and no longer sign for %s.", words.Capital(share(l.ConvictedBy, r.Honest())), words.List(l.Convicted)), true}
 	}
 	return steps
 }
@@ -256,20 +258,10 @@ func share(part, all int) string {
 	return sprintf("%d of %d", part, all)
 }
 
-// list returns "a, b and c".
-func list(items []string) string {
-	if last := len(items) - 1; last > 0 {
-		return strings.Join(items[:last], ", ") + " and " + items[last]
-	}
-	return strings.Join(items, "")
-}
-
 // regions returns "region a" or "regions a and b".
 func regions(names []string) string {
 	if len(names) == 1 {
 		return "region " + names[0]
 	}
-	return "regions " + list(names)
+	return "regions " + words.List(names)
 }
-
-func capital(s string) string { return strings.ToUpper(s[:min(1, len(s))]) + s[min(1, len(s)):] }

@@ -20,13 +20,12 @@ const tableWidth = 80
 const eventsShown = 12
 
 type table struct {
-	p   *message.Printer // writes 10,000 rather than 10000
 	out bytes.Buffer
 }
 
 // Table writes the report as text, at most 80 columns wide.
 func (r *Report) Table(w io.Writer) error {
-	t := &table{p: message.NewPrinter(language.English)}
+	t := &table{}
 	t.summary(r)
 	t.head(r)
 	for _, s := range r.Laptops.Facts() {
@@ -43,11 +42,11 @@ func (r *Report) Table(w io.Writer) error {
 	return err
 }
 
-func (t *table) linef(format string, args ...any) { t.p.Fprintf(&t.out, format+"\n", args...) }
+func (t *table) linef(format string, args ...any) { t.out.WriteString(sprintf(format+"\n", args...)) }
 
 // section starts a section. Its name is at the beginning of the first line.
 func (t *table) section(name, format string, args ...any) {
-	t.wrap(fmt.Sprintf("%-11s", name), t.p.Sprintf(format, args...))
+	t.wrap(fmt.Sprintf("%-11s", name), sprintf(format, args...))
 }
 
 const indent = "           "
@@ -115,7 +114,7 @@ func (t *table) work(r *Report) {
 		p.Transitions, p.Licensed, p.Sessions, p.Trades, p.Committed-p.Transitions-p.Trades)
 	var gates []string
 	for _, name := range slices.Sorted(maps.Keys(r.RefusedByGate)) {
-		gates = append(gates, t.p.Sprintf("%s\u00a0%d", name, r.RefusedByGate[name]))
+		gates = append(gates, sprintf("%s\u00a0%d", name, r.RefusedByGate[name]))
 	}
 	t.section("refused", "%d proofs were made to fail one gate each. Refusals by gate:", p.Bad)
 	t.wrap(indent, cmp.Or(strings.Join(gates, ", "), "none"))
@@ -160,7 +159,7 @@ func (t *table) times(r *Report) {
 		if x.Limit.P99 > 0 {
 			ratio = fmt.Sprintf("%.2f", x.Took.P99/x.Limit.P99)
 		}
-		t.linef(row, x.Name, t.p.Sprint(x.Count), ms(x.Took.P50), ms(x.Took.P90), ms(x.Took.P99), ms(x.Took.Max), limit, ratio)
+		t.linef(row, x.Name, sprintf("%d", x.Count), ms(x.Took.P50), ms(x.Took.P90), ms(x.Took.P99), ms(x.Took.Max), limit, ratio)
 	}
 	for _, x := range r.Timings {
 		t.wrap("", fmt.Sprintf("%s: %s", x.Name, x.What))
@@ -190,7 +189,7 @@ func (t *table) spread(r *Report) {
 		return
 	}
 	t.section("spread", "%s of %d deliveries of a certificate took at most %.2f × the direct latency + 10 ms", percent(s.WithinPart), s.Pairs, s.WithinFactor)
-	t.wrap(indent, t.p.Sprintf("%d of the %d deliveries over less than 80 ms of distance took 100 ms or longer; certificates that never reached a node: %d", s.NearLate, s.NearPairs, s.Missing))
+	t.wrap(indent, sprintf("%d of the %d deliveries over less than 80 ms of distance took 100 ms or longer; certificates that never reached a node: %d", s.NearLate, s.NearPairs, s.Missing))
 	x := r.Traffic
 	t.section("traffic", "per node: %.0f messages, %s; per certificate: %.2f copies per node, %.2f duplicates per delivery", x.MessagesPerNode,
 		size(int64(x.BytesPerNode)), x.CopiesPerNodeCertificate, x.DuplicatesPerDelivery)
@@ -213,7 +212,7 @@ func (t *table) costs(r *Report) {
 		t.section("shared", "results that one node computed and others reused:")
 	}
 	for _, m := range r.Memo {
-		t.wrap(indent, t.p.Sprintf("%s: %d computed, %d reused", m.Kind, m.Real, m.Memoised))
+		t.wrap(indent, sprintf("%s: %d computed, %d reused", m.Kind, m.Real, m.Memoised))
 	}
 }
 
@@ -222,7 +221,7 @@ func (t *table) checks(r *Report) {
 	for i, f := range r.Faults {
 		effect := "took no effect"
 		if f.TookEffect {
-			effect = t.p.Sprintf("took effect %d times", f.Count)
+			effect = sprintf("took effect %d times", f.Count)
 		}
 		t.wrap(label(i, "faults"), fmt.Sprintf("%s, from %s to %s: %s", f.Name, duration(f.From), duration(f.Until), effect))
 	}
@@ -230,10 +229,10 @@ func (t *table) checks(r *Report) {
 		t.section("faults", "none")
 	}
 	for i, x := range r.Invariants {
-		status := t.p.Sprintf("%10d checks  %s", x.Checks, x.Status())
+		status := sprintf("%10d checks  %s", x.Checks, x.Status())
 		switch x.Status() {
 		case StatusBroken:
-			status = t.p.Sprintf("%10d checks  BROKEN", x.Checks)
+			status = sprintf("%10d checks  BROKEN", x.Checks)
 		case StatusNotChecked:
 			status = fmt.Sprintf("%23s", StatusNotChecked)
 		}

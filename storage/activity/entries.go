@@ -41,8 +41,7 @@ func Keys(e *fsm.Entry) wire.Entry {
 	}
 	if data := e.Envelope.Payload.Data; k.Session != "" && k.Action != fsm.ActionSessionOpen {
 		k.To, k.Ancestor = text(data, "to"), text(data, "ancestor")
-		heads, _ := data.Get("heads")
-		for _, head := range heads.Elems() {
+		for _, head := range data.At("heads").Elems() {
 			k.Parents = append(k.Parents, head.String())
 		}
 		if k.Parents == nil {

@@ -332,17 +332,12 @@ func ownerOf(v *fsm.View, agentID string) string {
 }
 
 // text returns a string member, which may be inside several objects. It returns "" if there is none.
-func text(v pci.Value, names ...string) string {
-	for _, name := range names {
-		v, _ = v.Get(name)
-	}
-	return v.String()
-}
+func text(v pci.Value, path ...string) string { return v.At(path...).String() }
 
 // call adds the transition with which an agent made a call.
 func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 	data, receipt := e.Envelope.Payload.Data, v.ReceiptOf(e)
-	meta, _ := data.Get("meta")
+	meta := data.At("meta")
 	digest := e.Envelope.Digest()
 	r := &Row{Call: wire.Call{Entry: &e.Index, Digest: hex.EncodeToString(digest[:]), AgentID: e.Envelope.Sender.AgentID, Agent: text(meta, "cli"),
 		Subagent: text(meta, "subagent_type"), Person: text(meta, "person"), Host: text(meta, "host"), Session: receipt.Session, Tool: text(data, "input", "tool"),
@@ -378,7 +373,7 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 
 // decide sets the decision. If a hook judged the call by an older constitution than the region, the hook's decision says whether it ran.
 func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
-	meta, _ := data.Get("meta")
+	meta := data.At("meta")
 	_, reported := data.Get("observation")
 	ruling := receipt.Ruling
 	if ruling != nil {
@@ -433,7 +428,7 @@ func (r *Row) addResult(e *fsm.Entry) {
 
 // addInference adds what an entry says about a call of a model, or about an audit.
 func (r *Row) addInference(e *fsm.Entry) {
-	meta, _ := e.Envelope.Payload.Data.Get("meta")
+	meta := e.Envelope.Payload.Data.At("meta")
 	r.Inference, r.Audit = cmp.Or(r.Inference, member[wire.Inference](meta, "inference")), cmp.Or(r.Audit, member[wire.Audit](meta, "audit"))
 	if _, answered := e.Envelope.Payload.Data.Get("spent"); answered && r.Inference != nil {
 		r.Answered, r.AnswerDigest = member[wire.Answered](meta, "inference"), fmt.Sprintf("%x", e.Envelope.Digest())
@@ -443,7 +438,7 @@ func (r *Row) addInference(e *fsm.Entry) {
 // member decodes a member that is an object. It returns nil if there is none, or if an agent gave it another form.
 func member[T any](of pci.Value, name string) *T {
 	var decoded T
-	if v, _ := of.Get(name); v.Kind() != pci.ObjectKind || json.Unmarshal(v.AppendCanonical(nil), &decoded) != nil {
+	if v := of.At(name); v.Kind() != pci.ObjectKind || json.Unmarshal(v.AppendCanonical(nil), &decoded) != nil {
 		return nil
 	}
 	return &decoded
@@ -451,15 +446,12 @@ func member[T any](of pci.Value, name string) *T {
 
 // TookMillis returns the duration of a call, as the payload.data of its result claims it.
 func TookMillis(data pci.Value) int64 {
-	meta, _ := data.Get("meta")
-	input, _ := data.Get("input")
-	inference, _ := meta.Get("inference")
-	return max(number(meta, "took_ms"), number(input, "took_ms"), number(inference, "took_ms"))
+	meta := data.At("meta")
+	return max(number(meta, "took_ms"), number(data, "input", "took_ms"), number(meta, "inference", "took_ms"))
 }
 
-func number(v pci.Value, name string) int64 {
-	member, _ := v.Get(name)
-	n, _ := member.Int64()
+func number(v pci.Value, path ...string) int64 {
+	n, _ := v.At(path...).Int64()
 	return n
 }
 

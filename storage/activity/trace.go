@@ -51,9 +51,8 @@ func (w *Writer) addProgress(e *fsm.Entry, k wire.Entry) {
 		p.Noise = min(p.Noise+1, p.Calls) // a session can also fail without a call
 	}
 	if ntu := e.Outcome.NTU; ntu != nil && k.Gate == "" { // a transition
-		use, _ := e.Envelope.Payload.Data.Get("use")
-		spent, _ := e.Envelope.Payload.Data.Get("spent")
-		p.Tokens += max(number(use, "tokens"), min(number(spent, "tokens"), claimedMax))
+		data := e.Envelope.Payload.Data
+		p.Tokens += max(number(data, "use", "tokens"), min(number(data, "spent", "tokens"), claimedMax))
 		if p.Belief = &ntu.Belief; p.LowestIndex == 0 || ntu.Belief < p.Lowest {
 			p.Lowest, p.LowestIndex = ntu.Belief, e.Index
 		}

@@ -56,7 +56,7 @@ func rowOf(e *fsm.Entry, text string) row {
 
 func (r row) addProof(e *fsm.Entry) {
 	o, action, data := &e.Outcome, e.Envelope.Payload.Action, e.Envelope.Payload.Data
-	meta, accepted := member(data, "meta"), o.Code == pci.Success
+	meta, accepted := data.At("meta"), o.Code == pci.Success
 	r["action"], r["outcome"], r["ihsan"], r["snr"] = action, wire.OutcomeRefused, e.Envelope.Metadata.IhsanScore, e.Envelope.Metadata.SNRScore
 	if accepted {
 		r["outcome"] = wire.OutcomeAccepted
@@ -68,16 +68,16 @@ func (r row) addProof(e *fsm.Entry) {
 		r["fate"] = o.Fate.Composite
 	}
 	if action == fsm.ActionAgentRegister && accepted {
-		r.set("registered", member(data, "agent_id").String())
-		r.set("owner", member(data, "owner").String())
+		r.set("registered", data.At("agent_id").String())
+		r.set("owner", data.At("owner").String())
 	}
 	if strings.HasPrefix(action, "session.") {
-		r.set("session", member(data, "session").String())
-		r.set("tool", cmp.Or(member(member(data, "input"), "tool").String(), member(data, "operation").String()))
-		r.set("verdict", member(meta, "verdict").String())
-		r.set("rule", member(meta, "rule").String()) // the rule that the agent's hook applied; the region's own replaces it below
+		r.set("session", data.At("session").String())
+		r.set("tool", cmp.Or(data.At("input", "tool").String(), data.At("operation").String()))
+		r.set("verdict", meta.At("verdict").String())
+		r.set("rule", meta.At("rule").String()) // the rule that the agent's hook applied; the region's own replaces it below
 		r.addEffects(effect.Read(pci.ReadObject(data)))
-		r.addModel(member(meta, "inference"), accepted)
+		r.addModel(meta.At("inference"), accepted)
 	}
 	if o.Ruling != nil {
 		r.set("rule", o.Ruling.Rule)
@@ -104,12 +104,12 @@ func (r row) addEffects(effects []effect.Effect) {
 
 // addModel counts tokens and cost once for a call: in the accepted step that ends it. A refused step may be signed again.
 func (r row) addModel(inference pci.Value, accepted bool) {
-	r.set("model", member(inference, "model").String())
+	r.set("model", inference.At("model").String())
 	if _, ends := inference.Get("took_ms"); !ends || !accepted {
 		return
 	}
 	for _, name := range []string{"input_tokens", "cached_tokens", "output_tokens", "cost"} {
-		if n, ok := member(inference, name).Float64(); ok {
+		if n, ok := inference.At(name).Float64(); ok {
 			r[name] = int64(min(max(n, 0), claimedMax))
 		}
 	}
@@ -119,11 +119,6 @@ func (r row) set(name, text string) {
 	if text != "" {
 		r[name] = text
 	}
-}
-
-func member(v pci.Value, name string) pci.Value {
-	m, _ := v.Get(name)
-	return m
 }
 
 // appendValue appends a value of a row to its column.

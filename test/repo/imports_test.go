@@ -66,7 +66,7 @@ var layers = []layer{
 	{packages: "node"},
 	{packages: "node/...", tests: "node"},
 	{packages: "node/api/... node/access"},
-	{packages: "node/page/...", only: "node/page/look sdk/go/client sdk/wire fsm/effect fsm/market fsm/memory internal/periodic internal/words", tests: "node/...",
+	{packages: "node/page/...", only: "node/page/look sdk/go/client sdk/wire fsm/checkpoint fsm/effect fsm/market fsm/memory internal/periodic internal/words", tests: "node/...",
 		why: "the pages read through the HTTP API, whoever serves them"},
 	{packages: "storage/...", never: "sdk/go/...", tests: "node/home", why: "the types of the API are in sdk/wire"},
 	{packages: "consensus/federation/anchor"}, // a client of the parent's HTTP API, so it is above the SDK

@@ -480,19 +480,6 @@ func (s *Store) Checkpoint(dir string) error {
 // Err returns ErrFailed with its cause if the store has failed, or nil.
 func (s *Store) Err() error { return s.health.err() }
 
-// DiskBytes returns the size of the store on disk, or 0 once it is closed or has failed.
-func (s *Store) DiskBytes() uint64 {
-	if err := s.enter(); err != nil {
-		return 0
-	}
-	defer s.leave()
-	used := s.db.Metrics().DiskSpaceUsage()
-	for _, length := range s.series.lengths() {
-		used += uint64(length) //nolint:gosec // not negative
-	}
-	return used
-}
-
 // Close implements store.Store. After a failure it returns ErrFailed, but it still releases the directory.
 func (s *Store) Close() error {
 	s.mu.Lock()

@@ -79,9 +79,6 @@ func TestOnRealDisk(t *testing.T) {
 	if err := st.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	if st.DiskBytes() == 0 {
-		t.Error("the store takes no space")
-	}
 	if err := st.Checkpoint(filepath.Join(t.TempDir(), "checkpoint")); err != nil {
 		t.Fatal(err)
 	}
@@ -100,9 +97,6 @@ func TestOnRealDisk(t *testing.T) {
 	}
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
-	}
-	if st.DiskBytes() != 0 {
-		t.Error("a closed store takes space")
 	}
 }
 

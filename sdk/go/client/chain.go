@@ -164,10 +164,10 @@ func (c *Chain[T]) place(s Step[T]) (_ *Payload, state string, err error) {
 	if p.Action == "session.branch" || p.Action == "session.merge" {
 		return &p, c.ahead.State, nil
 	}
-	name, _ := p.Data.Get("to")
-	to, known := session.ParseState(name.String())
+	name := p.Data.At("to").String()
+	to, known := session.ParseState(name)
 	if _, has := p.Data.Get("via"); has || !known || s.AsIs {
-		return &p, name.String(), nil
+		return &p, name, nil
 	}
 	via, err := c.Via(to)
 	if err != nil && !s.Denied { // the rules come before the table, so a denial needs no route

@@ -175,10 +175,7 @@ func (c *Client) current() (node *endpoint, skip func()) {
 
 // backoff returns the pause before a retry. earlier is the number of pauses so far.
 func (c *Client) backoff(earlier int) time.Duration {
-	limit := c.cfg.BackoffMin
-	for ; earlier > 0 && limit < c.cfg.BackoffMax; earlier-- {
-		limit = min(2*limit, c.cfg.BackoffMax)
-	}
+	limit := periodic.Backoff(c.cfg.BackoffMin, c.cfg.BackoffMax, earlier+1)
 	return limit/2 + rand.N(limit/2+1) //nolint:gosec // jitter is no secret
 }
 

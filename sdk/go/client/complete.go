@@ -112,8 +112,7 @@ func (p *Payload) Session() string {
 	if !strings.HasPrefix(p.Action, "session.") {
 		return ""
 	}
-	v, _ := p.Data.Get("session")
-	return v.String()
+	return p.Data.At("session").String()
 }
 
 // Complete adds what the payload left out, and signs it. Actions that do not build on a session's head get data.region.
@@ -230,10 +229,8 @@ var ErrNoEffects = errors.New("the step has a command in data.input, but no effe
 // WithEffects adds data.effects to a transition to computing that has none, if data.input.command is a shell command. It returns all other
 // payloads unchanged. Without [Sender.Effects] it returns [ErrNoEffects], because the region cannot see what a command does.
 func (p *Payload) WithEffects(s Sender, c Context) (*Payload, error) {
-	to, _ := p.Data.Get("to")
-	input, _ := p.Data.Get("input")
-	command, has := input.Get("command")
-	if _, declared := p.Data.Get("effects"); p.Action != "session.transition" || to.String() != "computing" || declared || !has {
+	command, has := p.Data.At("input").Get("command")
+	if _, declared := p.Data.Get("effects"); p.Action != "session.transition" || p.Data.At("to").String() != "computing" || declared || !has {
 		return p, nil
 	}
 	if s.Effects == nil {

@@ -39,7 +39,8 @@ func (c *Client) Link(ctx context.Context, q LinkQuery) (*ChildLink, error) {
 	return read[ChildLink](ctx, c, "read the last anchor", r)
 }
 
-// RootBundle is [Client.Bundle] for a verifier who has only the document of the tree's root. It waits until the entry has reached the root.
+// RootBundle is like [Client.Bundle], but the federation document of the tree's root is enough to verify its result. It waits until the
+// root has certified an anchor that covers the entry.
 func (c *Client) RootBundle(ctx context.Context, id string) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of "+id, "/v1/proofs/"+escape(id)+"/bundle", FinalityRoot)
 }
