@@ -44,15 +44,27 @@ func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
 		}
 	}
 	match := erasedBy(due)
-	for _, one := range s.list() {
-		n := 0
+	for i, one := range s.list() {
+		if one.sums != nil && match.spares(one.sums) {
+			continue
+		}
+		n, sums := 0, map[[4]byte]bool{}
 		if err := s.with(one.number, func(f *os.File, size int64) (err error) {
-			n, err = overwrite(f, size, match.has)
+			n, err = overwrite(f, size, func(f *frame) bool {
+				if f.session == "" {
+					sums[[4]byte(f.sum[:])] = true
+				}
+				return match.has(f)
+			})
 			return err
 		}); err != nil {
 			return count, fmt.Errorf("erase texts: %w", err)
 		}
-		count += n
+		if count += n; one.sealed {
+			s.mu.Lock()
+			s.segments[i].sums = sums // segments are only appended
+			s.mu.Unlock()
+		}
 	}
 	return count, s.setDone(newest)
 }

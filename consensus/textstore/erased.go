@@ -38,3 +38,13 @@ func (e *erased) has(f *frame) bool {
 	return named || f.entry < e.sessions[f.session] || f.entry < e.agents[f.agent] ||
 		f.session == "" && f.entry < e.memories[fsm.MemoryText{Author: f.agent, Text: f.sum}]
 }
+
+// spares reports whether nothing is to be erased in a segment with these [segment.sums]. Only for memories can they tell.
+func (e *erased) spares(sums map[[4]byte]bool) bool {
+	for m := range e.memories {
+		if sums[[4]byte(m.Text[:])] {
+			return false
+		}
+	}
+	return len(e.texts)+len(e.sessions)+len(e.agents) == 0
+}

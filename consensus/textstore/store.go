@@ -48,6 +48,7 @@ type segment struct {
 	number      uint32
 	first, last int64 // entries
 	sealed      bool
+	sums        map[[4]byte]bool // how the digests of its texts outside of sessions begin; nil until an erasure has read the sealed segment
 }
 
 func (s *segment) name() string {

@@ -101,6 +101,34 @@ func TestErasingAMemory(t *testing.T) {
 	}
 }
 
+func TestForgettingReadsOnlyTheFilesWithTheMemory(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir)
+	var all []fsm.Erasure
+	forget := func(r *textstore.Record) {
+		t.Helper()
+		all = append(all, fsm.Erasure{Index: int64(10 + len(all)), Memories: []fsm.MemoryText{{Author: "a", Text: r.Text.Sum()}}})
+		erase(t, s, 1, all...)
+	}
+	first, second, third, fourth := record(1, "", "a", "first"), record(2, "", "a", "second"), record(5, "", "a", "third"), record(6, "", "a", "fourth")
+	for _, r := range []*textstore.Record{first, second, record(3, "s", "a", "step"), record(4, "s", "a", "unread")} {
+		if add(t, s, r); s.Close() != nil { // the next text begins a new file
+			t.Fatal("the file cannot be sealed")
+		}
+	}
+	add(t, s, third)
+	forget(first)
+	all = append(all, fsm.Erasure{Index: 11, Texts: [][32]byte{record(3, "s", "a", "step").Text.Sum()}})
+	erase(t, s, 1, all...)
+	if err := os.Remove(filepath.Join(dir, "00000004-4-4")); err != nil { // reading it would fail
+		t.Fatal(err)
+	}
+	add(t, s, fourth) // to a file that was read before
+	forget(second)
+	forget(fourth)
+	want(t, s, 5, "third")
+}
+
 func TestErase(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "texts")
 	s := open(t, dir)
