@@ -2,12 +2,14 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
 	"regexp"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
@@ -20,6 +22,7 @@ import (
 const (
 	memoryQueryBytesMax = 32 << 10 // JSON may need six bytes for one
 	memoryScopesMax     = 32
+	ownersReadsMax      = 32 // at a time
 )
 
 var memoryPattern = regexp.MustCompile(`^[0-9a-f]{4,64}$`)
@@ -79,6 +82,12 @@ func (s *Server) fromMemories(r *http.Request, read func(ctx context.Context, si
 		if s.cfg.Memories == nil {
 			return nil, &Unavailable{Reason: recall.ErrNoVoter.Error()}
 		}
+		release, err := s.recalls.take(agent, s.cfg.RequestsMax/2)
+		if err != nil {
+			s.metrics.turned.WithLabelValues(turnedRequests).Inc()
+			return nil, err
+		}
+		defer release()
 		x, err := read(ctx, v.size, agent)
 		switch {
 		case errors.Is(err, memory.ErrNotFound):
@@ -92,6 +101,28 @@ func (s *Server) fromMemories(r *http.Request, read func(ctx context.Context, si
 		}
 		return jsonReply(x, err)
 	})
+}
+
+// memoryReads counts the reads of memories that are under way. An agent can make its own reads slow, and each one has a place that a proof could use.
+type memoryReads struct {
+	mu      sync.Mutex
+	all     int
+	byOwner map[string]int // readers count as the owner ""
+}
+
+func (m *memoryReads) take(a *fsm.Agent, allMax int) (release func(), err error) {
+	owner := cmp.Or(a, new(fsm.Agent)).Payer()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.all >= allMax || m.byOwner[owner] >= ownersReadsMax {
+		return nil, busyf("This node serves %d reads of memories at a time, and %d for one owner. Send the same request again later, or to another voter.", allMax, ownersReadsMax)
+	}
+	m.all, m.byOwner[owner] = m.all+1, m.byOwner[owner]+1
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.all, m.byOwner[owner] = m.all-1, m.byOwner[owner]-1
+	}, nil
 }
 
 // memoryReader returns the agent whose scopes a request may read, or nil if it may read all.

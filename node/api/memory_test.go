@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -66,13 +67,16 @@ func newMemories(t testing.TB) *memories {
 }
 
 // announce stores a memory without its text, which send stores.
-func (m *memories) announce(agent, scope, text, replaces string) (id string, send func()) {
+func (m *memories) announce(agent, scope, text, replaces string, until ...int64) (id string, send func()) {
 	m.t.Helper()
 	beside := detached.Text{Text: text}
 	digest, _ := beside.Digest()
 	data := map[string]any{"region": "a", "scope": scope, "text": digest.Members()}
 	if replaces != "" {
 		data["replaces"] = replaces
+	}
+	if until != nil {
+		data["until"] = until[0]
 	}
 	e := m.agents[agent].Sign("memory.store", data, "")
 	index := m.region.Accept(e).Index
@@ -238,6 +242,56 @@ func TestMemoriesWithoutTextsCannotHoldARead(t *testing.T) {
 		}
 		if d := <-took; d > 3*time.Second {
 			t.Errorf("the read took %v, want about two seconds", d)
+		}
+	})
+}
+
+func TestNoExpiryMakesAnAnswerUnreadable(t *testing.T) {
+	m := newMemories(t)
+	m.store("alice", "team:shop", "honest", "")
+	id, send := m.announce("bob", "team:shop", "hostile", "", 1<<53-1)
+	send()
+	s, alice := m.serve(api.Config{}), visitor{peer: testfed.Key("agent-alice")}
+	if got := alice.recalled(s, `{}`) + ", " + alice.recalled(s, "/"+id); got != "hostile honest, hostile" {
+		t.Errorf("beside a memory that expires after the year 9999, a search and a history give %q", got)
+	}
+}
+
+// TestReadsOfMemoriesLeaveRoom floods a node with reads that wait for texts which never come.
+func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const perOwner, requests = 32, 100
+		m := newMemories(t)
+		s := m.serve(api.Config{RequestsMax: requests})
+		flood := func(agent string, want int64) {
+			t.Helper()
+			m.announce(agent, "person", "never sent", "")
+			var refused atomic.Int64
+			for range requests {
+				go func() {
+					if (visitor{peer: testfed.Key("agent-" + agent)}).recalled(s, `{}`) == "503" {
+						refused.Add(1)
+					}
+				}()
+				synctest.Wait()
+			}
+			if got := requests - refused.Load(); got != want {
+				t.Errorf("%d reads of %s wait, want %d", got, agent, want)
+			}
+		}
+		m.store("alice", "person", "alices", "")
+		alice := visitor{peer: testfed.Key("agent-alice")}
+		flood("bob", perOwner)
+		if got := alice.recalled(s, `{}`); got != "alices" {
+			t.Errorf("during the flood of another owner, a search gives %q", got)
+		}
+		flood("rita", requests/2-perOwner)
+		if w := alice.ask(s, http.MethodGet, "/v1/agents/alice", ""); w.Code != http.StatusOK {
+			t.Errorf("during the floods, another request gets the status %d", w.Code)
+		}
+		<-time.After(time.Minute)
+		if got := (visitor{peer: testfed.Key("agent-bob")}).recalled(s, `{}`); got != "" {
+			t.Errorf("after the floods, a search gives %q", got)
 		}
 	})
 }

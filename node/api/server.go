@@ -34,6 +34,7 @@ type Server struct {
 	waits    places
 	looking  chan struct{} // one slot for each waiting request that looks at the state
 	streams  places
+	recalls  memoryReads
 	draining atomic.Bool
 	stop     func()        // closes stopping
 	stopping chan struct{} // closed by Shutdown
@@ -59,6 +60,7 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	s.looking, s.stopping = make(chan struct{}, looksMax), make(chan struct{})
 	s.stop = sync.OnceFunc(func() { close(s.stopping) })
 	s.readers.Store(&cfg.Readers)
+	s.recalls.byOwner = map[string]int{}
 	if cfg.RequestsPerSecond > 0 {
 		s.limiter = access.NewLimiter(cfg.RequestsPerSecond)
 	}

@@ -115,7 +115,7 @@ func callMemory(ctx context.Context, tool string, arguments pci.Value, open func
 		return "Forgotten.", s.Forget(ctx, a.ID)
 	case "recall":
 		found, err := s.Recall(ctx, a.Query, a.Limit, slices.DeleteFunc([]string{a.Scope}, func(scope string) bool { return scope == "" })...)
-		if len(found) == 0 {
+		if err != nil || len(found) == 0 {
 			return "No memory was found.", err
 		}
 		return quotedAsData + memory.Quote(found...), nil

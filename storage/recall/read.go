@@ -14,6 +14,9 @@ import (
 	"github.com/bizra/bizra/storage/memory"
 )
 
+// untilMax is the end of the year 9999. An author can name a later time, which RFC 3339 cannot express, so no client could read the answer.
+const untilMax = 253402300799999
+
 // keyOf returns the name of a scope in the whole region.
 func keyOf(scope, owner string) string {
 	if form.IsTeam(scope) {
@@ -61,7 +64,7 @@ func shown(all ...memory.Memory) []wire.Memory {
 	list := make([]wire.Memory, len(all))
 	for i, m := range all {
 		list[i] = wire.Memory{ID: m.ID, Index: m.Index, Scope: m.Scope, Owner: m.Owner, Author: m.Author, Time: outcome.Time(m.Time), Text: m.Text, Replaces: m.Replaces,
-			ReplacedBy: m.ReplacedBy, Sources: m.Sources, Until: outcome.Time(m.Until), Approver: m.Approver, Forgotten: m.Forgotten, Score: m.Score}
+			ReplacedBy: m.ReplacedBy, Sources: m.Sources, Until: outcome.Time(min(m.Until, untilMax)), Approver: m.Approver, Forgotten: m.Forgotten, Score: m.Score}
 	}
 	return list
 }
