@@ -74,7 +74,7 @@ func (g *Guard) addDeclared(c Call, found []Finding) []Finding {
 			if e.Label = g.label(text); e.Label == "" {
 				e.Label = label
 			}
-			add(Finding{e, part(text)})
+			add(Finding{Effect: e, Part: part(text)})
 		}
 		// A label with patterns names a system, and never exempts from a rule. So all effects get it, beside the labels that they have.
 		for _, l := range g.labels {
@@ -90,7 +90,7 @@ func (g *Guard) addDeclared(c Call, found []Finding) []Finding {
 		}
 	}
 	if c.Writes && !slices.ContainsFunc(found, func(f Finding) bool { return f.Does != "read" && f.What != "unknown" }) {
-		add(Finding{declaredEffects["changes"], part(c.Tool)})
+		add(Finding{Effect: declaredEffects["changes"], Part: part(c.Tool)})
 	}
 	return found
 }

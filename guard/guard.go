@@ -40,7 +40,8 @@ type Call struct {
 // the machine. Credentials in it are masked.
 type Finding struct {
 	effect.Effect
-	Part string `json:"part,omitempty"`
+	Part   string `json:"part,omitempty"`
+	Advice string `json:"-"` // if it is set, it explains a denial better than the message of the rule
 }
 
 // Config configures a guard. The zero value is valid.
@@ -89,7 +90,7 @@ var everything = effect.Effect{Does: "run", What: "code", Where: "unknown", Whol
 func (g *Guard) Examine(c Call) (found []Finding) {
 	defer func() {
 		if recover() != nil {
-			found = []Finding{{everything, c.Tool}}
+			found = []Finding{{Effect: everything, Part: c.Tool}}
 		}
 	}()
 	if c.Project == "" {
@@ -121,7 +122,7 @@ func (g *Guard) Examine(c Call) (found []Finding) {
 			}
 		}
 		if !slices.ContainsFunc(found, func(o Finding) bool { return o.Effect == f.Effect }) {
-			found = append(found, Finding{f.Effect, part(f.Part)})
+			found = append(found, Finding{f.Effect, part(f.Part), f.Advice})
 		}
 	}
 	found = g.addDeclared(c, found)

@@ -55,7 +55,8 @@ func Expands(pattern, name string) bool {
 // inOwn classifies a path within a folder of bizra.
 func inOwn(rest string) Place {
 	top, _, _ := strings.Cut(rest, "/")
-	if strings.Contains(rest, "key") || top == "region" && strings.ContainsAny(rest, "*?[") ||
+	memories := Expands(top, "waiting") || Expands(top, "region") && rest != "region/federation.json" // the texts of every project
+	if memories || strings.Contains(rest, "key") ||
 		top != rest && strings.ContainsAny(top, "*?[") || // each region has a folder of keys
 		slices.ContainsFunc(ownFiles, func(file string) bool { return strings.Contains(file, "key") && Expands(top, file) }) {
 		return Place{"secret", "home", true}

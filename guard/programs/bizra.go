@@ -41,6 +41,10 @@ func guarding(s *shell.Shell, args []string, _ string) string {
 	switch {
 	case signs, words[0] == "bundle" && slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "--texts") }):
 		report(s, "write", "guard", "home", true, s.Subject())
+	case words[0] == "memory":
+		report(s, "write", "guard", "home", true, s.Subject())
+		s.Advise("`bizra memory` is for people, because it signs as the person and reaches every project. Use the tools remember, recall and forget. " +
+			"If you have none, ask the person to run `bizra up --memory`.")
 	case listed && (subs == nil || match.In(words[1], subs...)):
 		s.ReportAbout(effect.UnknownProgram(), args[0])
 	case words[0] == "up" && len(args) == 2, words[0] == "hook" && words[1] == "install", mark.Has(words[0]), listed && mark.Has(words[1]):

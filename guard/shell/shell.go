@@ -44,6 +44,7 @@ type Finding struct {
 	effect.Effect
 	Part, Subject string
 	Targets       []string // texts that name the affected machine or service; none if the effect is on files of this machine
+	Advice        string   // see [Shell.Advise]
 }
 
 // Call is the state that all shells of one tool call share.
@@ -139,6 +140,13 @@ func (s *Shell) Report(e effect.Effect, subject string) {
 		s.exhaust()
 	} else {
 		s.Findings = append(s.Findings, Finding{Effect: e, Part: s.part, Subject: subject, Targets: s.targets(e)})
+	}
+}
+
+// Advise gives the last finding a message of its own, for when that of a rule would mislead.
+func (s *Shell) Advise(text string) {
+	if n := len(s.Findings); n > 0 && s.Findings[n-1].Part == s.part {
+		s.Findings[n-1].Advice = text
 	}
 }
 

@@ -79,7 +79,7 @@ func (j *Judge) byOwnRules(c guard.Call) Judgement {
 	}
 	if v.Rule >= 0 {
 		rule := j.rules[v.Rule]
-		got.Decision, got.Rule, got.Message, got.Part, got.Main = rule.Decision, rule.Name, rule.Message, findings[v.Effect].Part, &all[v.Effect]
+		got.Decision, got.Rule, got.Message, got.Part, got.Main = rule.Decision, rule.Name, cmp.Or(findings[v.Effect].Advice, rule.Message), findings[v.Effect].Part, &all[v.Effect]
 	}
 	return got
 }

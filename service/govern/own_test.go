@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
@@ -45,6 +46,34 @@ func TestSecurityTheGuardGuardsItself(t *testing.T) {
 		if j.CheckCommand(command, project, "").Decision == effect.Allow {
 			t.Errorf("allowed: %s", command)
 		}
+	}
+}
+
+func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
+	j := NewJudge(DefaultPolicy())
+	judge := func(tool, name, value string) Judgement {
+		return j.Judge(guard.Call{Tool: tool, Input: map[string]any{name: value}, Dir: "/home/ada/shop", Home: "/home/ada"})
+	}
+	for command, want := range map[string]effect.Decision{
+		"grep -a vault ~/.bizra/region/memory.db":   effect.Deny,
+		"grep -ra vault ~/.bizra/region":            effect.Deny,
+		"grep -ra vault ~/.bizra/reg*":              effect.Deny,
+		"strings ~/.bizra/region/texts/00000001":    effect.Deny,
+		"cd ~/.bizra/region && cat memory.db-wal":   effect.Deny,
+		"cat ~/.bizra/region/federation.json/../m*": effect.Deny,
+		"grep -r text ~/.bizra/waiting":             effect.Deny,
+		"cat ~/.bizra/region/federation.json":       effect.Allow,
+		"ls -l ~/.bizra/region":                     effect.Allow,
+	} {
+		if got := judge("Bash", "command", command); got.Decision != want {
+			t.Errorf("%s: %v by the rule %q, want %v", command, got.Decision, got.Rule, want)
+		}
+	}
+	if got := judge("Read", "file_path", "/home/ada/.bizra/region/texts/00000001"); got.Decision != effect.Deny {
+		t.Errorf("the tool Read gets the texts: %v", got.Decision)
+	}
+	if got := judge("Bash", "command", "bizra memory vault"); got.Decision != effect.Deny || !strings.Contains(got.Message, "Use the tools remember") {
+		t.Errorf("bizra memory: %v, %q; want a denial that names the tools", got.Decision, got.Message)
 	}
 }
 
