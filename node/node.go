@@ -217,7 +217,8 @@ func (n *Node) invite(ctx context.Context, from p2p.Applicant) (p2p.Invitation, 
 func (n *Node) startStatus() error {
 	n.status = &status.Reporter{Program: n.cfg.Version, Started: n.started, Home: n.home, Host: n.host, HTTPAddress: n.HTTPAddress, Wall: n.cfg.Env.Wall,
 		Failure: n.Failure, CaughtUp: n.caughtUp.Load, State: n.state, Roster: n.roster, Member: &n.member, PeerManager: n.peers, Asker: n.asker, Versions: &n.versions,
-		Chooser: n.chooser, Router: n.router, Liveness: n.liveness, Voters: n.voters.Load, Copies: n.copies.Load, Attest: n.AttestStatus, Twins: n.twins, Logger: n.log}
+		Chooser: n.chooser, Router: n.router, Liveness: n.liveness, Voters: n.voters.Load, Copies: n.copies.Load, Attest: n.AttestStatus, Twins: n.twins, Logger: n.log,
+		WordsOnly: n.cfg.Embeddings.Failing}
 	n.status.TLS, n.status.History, n.status.Certificates, n.status.OpenMembership = n.cfg.TLS, &n.history, n.certificates, n.cfg.OpenMembership != nil
 	n.status.RegisterGauges(n.registry, n.RaftStatus, n.feed.Size)
 	return nil

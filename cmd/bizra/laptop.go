@@ -78,6 +78,9 @@ func writeLaptop(w io.Writer, s *install.Status) {
 	if s.Refused > 0 {
 		line("refused", "%s that every region would refuse; `bizra hook status` says where", words.Count(s.Refused, "record", "records"))
 	}
+	if s.WordsOnly {
+		line("memories", "found by their words alone, because the embedding endpoint fails; the log of the region's voter has its error")
+	}
 	if s.NoApproval {
 		line("approvals", "off until an operator registers your key: `bizra join` shows the command")
 	}

@@ -100,6 +100,9 @@ func (s *regionView) upkeepProblems() (list []Problem) {
 		list = append(list, Problem{now, s.Node + " could not reload its configuration", "Tokens, readers and rules that you deleted have ended, but other changes may not be in force.",
 			"See its log, correct the mistake, and reload or restart it."})
 	}
+	if s.WordsOnly {
+		list = append(list, Problem{thisWeek, "The embedding endpoint of " + s.Node + " fails", "Memories are found by their words alone.", "Start the endpoint. The node’s log has its error."})
+	}
 	for _, name := range s.Unretired {
 		list = append(list, Problem{thisWeek, name + " no longer votes, but its key is not retired", "Whoever has it reads the ledgers of all regions.",
 			"Run `bizra federation amend federation.json --region " + s.Region + " --retire-node " + name + " --out next.json`, and propose that document."})

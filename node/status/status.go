@@ -61,6 +61,7 @@ type Reporter struct {
 	Voters      func() *voters.Voters // nil on a member
 	Copies      func() *follow.Copies // nil on a member, and if there are no other regions
 	Attest      func() attest.MachineStatus
+	WordsOnly   func() bool
 	Logger      *slog.Logger
 
 	History        *History
@@ -114,7 +115,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 		NodeKey: key.String(), PeerID: rp.Host.ID().String(), Role: wire.RoleMember, Addresses: p2p.FullAddresses(rp.Host), HTTP: rp.HTTPAddress(),
 		Reason: rp.NotReady(), Started: rp.Started.UTC().Format(time.RFC3339), Voters: []wire.VoterStatus{},
 		Document: wire.DocumentStatus{Version: doc.Version, Digest: hex.EncodeToString(digest[:]), PolicyHash: doc.Constitution.PolicyHash(), EndedBy: rp.Chooser.EndedBy()}}
-	s.Ready, s.ReloadFailed, s.Expiries = s.Reason == "", rp.ReloadFailed.Load(), rp.expiries()
+	s.Ready, s.ReloadFailed, s.WordsOnly, s.Expiries = s.Reason == "", rp.ReloadFailed.Load(), rp.WordsOnly(), rp.expiries()
 	names := nodeNames(rp.Roster.ByID())
 	if r := rp.Roster.Raft(); r != nil {
 		st := r.Status()

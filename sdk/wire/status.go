@@ -37,6 +37,7 @@ type Status struct {
 	Twins      []TwinStatus   `json:"twins,omitempty"`   // what ran twice in the last ten minutes
 
 	ReloadFailed bool     `json:"reload_failed,omitempty"` // the node could not apply its configuration at the last SIGHUP; its log says why
+	WordsOnly    bool     `json:"words_only,omitempty"`    // the last request to the embedding endpoint failed, so memories are found by their words alone
 	Expiries     []Expiry `json:"expiries,omitempty"`
 	Unretired    []string `json:"unretired,omitempty"` // founding voters that were removed, and whose keys still read the ledgers
 

@@ -38,9 +38,10 @@ type Status struct {
 	Receiver   string          `json:"receiver,omitempty"` // URL to which calls are exported
 	Region     string          `json:"region"`
 	Federation string          `json:"federation"`
-	Joined     bool            `json:"joined"`            // the region is a team's
-	Entries    int64           `json:"entries"`           // in the region's ledger
-	Problem    string          `json:"problem,omitempty"` // why the region did not answer
+	Joined     bool            `json:"joined"`               // the region is a team's
+	Entries    int64           `json:"entries"`              // in the region's ledger
+	Problem    string          `json:"problem,omitempty"`    // why the region did not answer
+	WordsOnly  bool            `json:"words_only,omitempty"` // the region's embedding endpoint fails
 	Unsent     int             `json:"unsent"`
 	Oldest     *govern.Unsent  `json:"oldest_unsent,omitempty"`
 	Refused    int             `json:"refused"`                         // records that no region accepts
@@ -113,7 +114,7 @@ func (s *Status) askNode(ctx context.Context, c *client.Client) {
 	case !n.Ready:
 		s.Problem = n.Reason
 	default:
-		s.Federation, s.Entries = n.Federation, n.Ledger.Size
+		s.Federation, s.Entries, s.WordsOnly = n.Federation, n.Ledger.Size, n.WordsOnly
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 
@@ -35,10 +36,16 @@ type Endpoint struct {
 	Model  string       // when the name changes, all vectors are made again
 	Key    string       // optional
 	Client *http.Client // optional
+
+	failing atomic.Bool
 }
 
+// Failing reports whether the last request to the endpoint failed. e may be nil.
+func (e *Endpoint) Failing() bool { return e != nil && e.failing.Load() }
+
 // embed returns a vector of int8 for each text.
-func (e *Endpoint) embed(ctx context.Context, timeout time.Duration, texts []string) ([][]byte, error) {
+func (e *Endpoint) embed(ctx context.Context, timeout time.Duration, texts []string) (_ [][]byte, err error) {
+	defer func() { e.failing.Store(err != nil && !errors.Is(err, context.Canceled)) }()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	body, _ := json.Marshal(map[string]any{"model": e.Model, "input": texts}) // strings cannot fail

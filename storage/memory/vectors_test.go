@@ -114,10 +114,15 @@ func TestWordsAnswerWithoutTheModel(t *testing.T) {
 				if took := time.Since(began); took > queryTimeout {
 					t.Errorf("ten searches waited %v, want at most %v", took, queryTimeout)
 				}
+				if !f.options.Embed.Failing() {
+					t.Error("the endpoint does not count as failing")
+				}
 				m.down.Store(false)
 				m.delay.Store(0)
 				wait(t, time.Hour)
-				f.expectFirst("car", "0")
+				if f.expectFirst("car", "0"); f.options.Embed.Failing() {
+					t.Error("the endpoint works again, but counts as failing")
+				}
 			})
 		})
 	}
