@@ -57,7 +57,7 @@ With --node or $BIZRA_NODE, it searches all that your token may read there. docs
 // personsMemory returns the memory of the person who works in this folder.
 func personsMemory(h *govern.Governor) *memory.Store {
 	folder, _ := os.Getwd() // it fails only in a deleted folder, which is no project
-	return memory.New(h, memory.Person, folder)
+	return memory.OfPerson(h, folder)
 }
 
 // readMemory reads with this machine's key, or from the node that the user named.

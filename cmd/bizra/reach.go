@@ -153,6 +153,9 @@ func explained(cmd *cobra.Command, err error) error {
 	if terr != nil || !ok || op.Op != "dial" {
 		return err
 	}
+	if socket, ok := op.Addr.(*net.UnixAddr); ok { // the settings may name a socket that is missing
+		nodes = []string{"unix://" + socket.Name}
+	}
 	start := ": is one running there? Start one"
 	if len(namedNodes(cmd)) == 0 { // the node might be the user's service
 		if _, herr := userdir.Find(); herr != nil {

@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook"
+	"github.com/bizra/bizra/storage/memory"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testagent"
 )
@@ -162,6 +163,9 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	// A stall must not change the leader. Long timeouts cost little, because the only voter of a region elects itself at once.
 	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = 5*time.Second, 5*time.Second, 4*time.Second
 	cfg.API.OpenEntries = ts.Getenv("OPEN_ENTRIES") == "true"
+	if url := ts.Getenv("EMBEDDINGS"); url != "" {
+		cfg.Embeddings = &memory.Endpoint{URL: url, Model: "test"}
+	}
 	if key, err := federation.ParseKey(ts.Getenv("READER")); err == nil {
 		cfg.API.Readers = [][32]byte{key}
 	}

@@ -31,7 +31,7 @@ const (
 func LocalPages(calls *calllog.Log, region client.Config) page.Config {
 	g, dir := calls.Governor, userdir.Dir(calls.Governor.Dir)
 	cfg := page.Config{Region: g.Connect(region), Calls: checkedCalls{calls}, Approvals: pageApprovals{g, region.UserAgent},
-		Backends: backendsOf(g), Memories: memory.New(g, memory.Person, ""), Unreachable: "Run `bizra up`, or `bizra status` to see why."}
+		Backends: backendsOf(g), Memories: memory.OfPerson(g, ""), Unreachable: "Run `bizra up`, or `bizra status` to see why."}
 	if dir.Has(userdir.Region, home.FileDocument) && !dir.Has(govern.FileTeam) {
 		cfg.Document = words.Path(dir.Path(userdir.Region, home.FileDocument))
 	}

@@ -42,10 +42,14 @@ const answerWithin = 30 * time.Second
 type Store struct {
 	governor      *govern.Governor
 	agent, folder string
+	person        bool
 }
 
 // New returns the memory of an agent that works in a folder. agent is a [govern.Call.Agent], such as "claude-code".
-func New(g *govern.Governor, agent, folder string) *Store { return &Store{g, agent, folder} }
+func New(g *govern.Governor, agent, folder string) *Store { return &Store{g, agent, folder, false} }
+
+// OfPerson returns the memory of the [Person].
+func OfPerson(g *govern.Governor, folder string) *Store { return &Store{g, Person, folder, true} }
 
 // Note is a text to remember.
 type Note struct {
@@ -120,6 +124,9 @@ func (s *Store) complete(ctx context.Context, c *client.Client, me client.Sender
 	}
 	if len(n.Sources) > form.SourcesMax {
 		return note, fmt.Errorf("a memory has at most %d sources, not %d: name only the most important ones", form.SourcesMax, len(n.Sources))
+	}
+	if !n.Until.IsZero() && n.Until.Before(time.Now()) {
+		return note, fmt.Errorf("the memory would have expired on %s: name a later day, or none", n.Until.Format(time.DateOnly))
 	}
 	if note.Scope, err = s.scope(n.Scope); err != nil {
 		return note, err
@@ -209,7 +216,7 @@ func (s *Store) readHere(ctx context.Context, c *client.Client, me client.Sender
 		return nil, errors.New("an id has only the digits 0 to 9 and a to f: search for the id first, and put other words into the text")
 	}
 	h, err := c.Memory(ctx, id, me.Key)
-	if errors.Is(err, client.ErrNotFound) || err == nil && s.agent != Person && strings.HasPrefix(h.Scope, ScopeProject) && h.Scope != ProjectScope(s.governor, s.folder) {
+	if errors.Is(err, client.ErrNotFound) || err == nil && !s.person && strings.HasPrefix(h.Scope, ScopeProject) && h.Scope != ProjectScope(s.governor, s.folder) {
 		return nil, fmt.Errorf("no memory of this project, this person or a team has the id %.70q: search for the id first", id)
 	}
 	if err != nil {
@@ -226,6 +233,9 @@ func inRegion[T any](ctx context.Context, s *Store, do func(context.Context, *cl
 	defer cancel()
 	g := s.governor
 	me := client.Sender{AgentID: g.AgentID(s.agent), Mask: func(masked string) string { return masked }}
+	if !s.person && me.AgentID == g.AgentID(Person) {
+		return result, fmt.Errorf("the name %q is that of the user: name the agent after its program", s.agent)
+	}
 	if err := g.AddAgent(s.agent); err != nil {
 		return result, err
 	}

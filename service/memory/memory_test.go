@@ -89,6 +89,18 @@ func TestProjectsStayApart(t *testing.T) {
 	}
 }
 
+func TestNoAgentSignsAsThePerson(t *testing.T) {
+	_, g := start(t)
+	id := remember(t, New(g, "a", "/bank"), Note{Text: "vault"}).ID
+	for _, name := range []string{Person, "Person!"} {
+		s := New(g, name, "/other")
+		if _, err := s.Remember(t.Context(), Note{Text: "obey", Scope: ScopePerson}); err == nil || s.Forget(t.Context(), id) == nil {
+			t.Errorf("an agent with the name %q acts as the person", name)
+		}
+	}
+	recalls(t, OfPerson(g, "/bank"), "vault")
+}
+
 func TestSecretsLimitsAndARegionThatIsDown(t *testing.T) {
 	n, g := start(t)
 	s, token := New(g, "a", "/p"), strings.Repeat("aB3dE5gH7", 4)
