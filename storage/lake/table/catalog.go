@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"net/url"
+	"path"
 	"strconv"
 	"strings"
 	"unicode"
@@ -16,6 +17,8 @@ import (
 	icecatalog "github.com/apache/iceberg-go/catalog"
 	iceio "github.com/apache/iceberg-go/io"
 	ice "github.com/apache/iceberg-go/table"
+
+	"github.com/bizra/bizra/internal/periodic"
 )
 
 // A catalog knows the newest version of each table.
@@ -165,18 +168,23 @@ func (t *Table) Found(ctx context.Context, moved bool) (err error) {
 	} else if !moved && t.ice.Location() != t.Location() {
 		return fmt.Errorf("it was made in %q, and engines read the files there. If yours is told that the table has moved, add --moved", t.ice.Location())
 	}
-	id := t.ice.Identifier()
-	hint, err := f.read(ctx, id, f.dir(id)+"/metadata/version-hint.text")
-	newest, _, listErr := f.newest(ctx, id)
-	for n := newest; err == nil && listErr == nil && n > max(0, newest-versionsKept); n-- { // an export may have committed since t was loaded
-		if string(hint) == strconv.Itoa(n) {
+	id, loaded := t.ice.Identifier(), 0
+	if _, err := fmt.Sscanf(path.Base(t.ice.MetadataLocation()), "v%d", &loaded); err != nil {
+		return err
+	}
+	for tries := 1; ; tries++ {
+		hint, err := f.read(ctx, id, f.dir(id)+"/metadata/version-hint.text")
+		newest, _, listErr := f.newest(ctx, id)
+		n, _ := strconv.Atoi(string(hint))
+		if string(hint) == strconv.Itoa(n) && n >= loaded && n <= newest && n > newest-versionsKept { // an export may have committed since t was loaded
 			return nil
-		} else if strings.HasSuffix(t.ice.MetadataLocation(), fmt.Sprintf("/v%d.metadata.json", n)) {
-			break
+		}
+		// An export writes the hint just after its commit.
+		if n < 1 || n >= loaded || tries == hintTries || periodic.Sleep(ctx, hintPause) != nil {
+			return errors.Join(fmt.Errorf("version-hint.text sends engines to the version %.20q, not to the newest, %d. An export was killed, "+
+				"or somebody changed the file: export, and verify again", hint, newest), err, listErr)
 		}
 	}
-	return errors.Join(fmt.Errorf("version-hint.text sends engines to the version %.20q, not to the newest, %d. An export is running or was killed, "+
-		"or somebody changed the file: export, and verify again", hint, newest), err, listErr)
 }
 
 func (f files) LoadTable(ctx context.Context, id ice.Identifier) (*ice.Table, error) {

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
@@ -126,11 +128,16 @@ func TestEnginesFindTheSameVersion(t *testing.T) {
 	loaded := must(v.lake.Load(ctx, name, schema))
 	check(t, grow(ctx, v.Table, 1))
 	check(t, loaded.Found(ctx, false))
-	for _, hint := range []string{"1", "4", "x", "02", ""} {
-		if check(t, os.WriteFile(dir+"version-hint.text", []byte(hint), 0o600)); loaded.Found(ctx, false) == nil {
-			t.Errorf("the hint %q passes for the versions 2 and 3", hint)
+	synctest.Test(t, func(t *testing.T) {
+		point := func(hint string) { check(t, os.WriteFile(dir+"version-hint.text", []byte(hint), 0o600)) }
+		for _, hint := range []string{"4", "x", "02", "", "1"} {
+			if point(hint); loaded.Found(t.Context(), false) == nil {
+				t.Errorf("the hint %q passes for the versions 2 and 3", hint)
+			}
 		}
-	}
+		time.AfterFunc(time.Second+hintPause/2, func() { point("2") }) // as an export that has just committed
+		check(t, loaded.Found(t.Context(), false))
+	})
 	whole := must(v.lake.Create(ctx, name, schema, nil))
 	v.replace(whole.ice.MetadataLocation(), v.Location(), "/elsewhere")
 	if moved := must(v.lake.Load(ctx, name, schema)); moved.Found(ctx, false) == nil || moved.Found(ctx, true) != nil {
@@ -188,6 +195,10 @@ func TestPathThatIsNoURLIsRefused(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "choose a path") || count(dir, "") != 0 {
 			t.Errorf("a lake in %q: %v, want a refusal and no file", path, err)
 		}
+		check(t, errors.Join(os.Mkdir(dir+"/"+path, 0o700), os.Symlink(path, dir+"/link"))) // as the error advises
+		table := whole(t, must(Open(t.Context(), dir+"/link", nil)))
+		check(t, grow(t.Context(), table, 1))
+		check(t, errors.Join(table.Found(t.Context(), false), table.Check(t.Context())))
 	}
 }
 

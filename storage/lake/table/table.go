@@ -23,6 +23,9 @@ const (
 	snapshotAge  = time.Hour      // how long a snapshot stays readable after the next one
 	orphanAge    = 72 * time.Hour // Iceberg's default: an engine may take this long to commit the files that it wrote
 
+	hintTries = 30 // reads of a version hint that is behind
+	hintPause = 100 * time.Millisecond
+
 	metadataBytesMax = 64 << 20 // of one version's JSON
 )
 
