@@ -275,7 +275,7 @@ func checkLine(line []byte) error {
 	case len(line) > detached.SubmissionBytesMax:
 		return pci.Rejectf(pci.RejectSchema, "The line has %d bytes: an envelope with its texts has at most %d.", len(line), detached.SubmissionBytesMax)
 	}
-	if err := checkSecrets(line); err != nil {
+	if err := checkSecrets(line); err != nil { // a nil *pci.Reject is not a nil error
 		return err
 	}
 	return nil

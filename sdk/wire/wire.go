@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/bizra/bizra/fsm/detached"
@@ -330,4 +331,15 @@ type BreakerCounts struct {
 	Throttled int `json:"throttled"`
 	Muted     int `json:"muted"`
 	Probation int `json:"probation"`
+}
+
+// RetryAfter parses a Retry-After header in both of its forms, RFC 9110 §10.2.3. It returns 0 for any other text.
+func RetryAfter(text string, now time.Time) time.Duration {
+	if seconds, err := strconv.ParseUint(text, 10, 31); err == nil {
+		return time.Duration(seconds) * time.Second
+	}
+	if at, err := http.ParseTime(text); err == nil {
+		return max(at.Sub(now), 0)
+	}
+	return 0
 }

@@ -5,11 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"strings"
-	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/service/govern"
@@ -92,7 +92,7 @@ func (d *Details) compare(e *fsm.Entry, now *federation.Document) {
 	if e.Envelope == nil {
 		return
 	}
-	d.Recorded = time.UnixMilli(e.ClockMillis()).UTC().Format("2006-01-02T15:04:05.000Z") // a laptop of a team has no other source
+	d.Recorded = outcome.Time(e.ClockMillis()).String() // a laptop of a team has no other source
 	hash := e.Envelope.Payload.PolicyHash
 	d.Rules = "constitution " + hash[:min(len(hash), 8)] + ", in force now"
 	if hash != now.Constitution.PolicyHash() {

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
@@ -117,10 +118,7 @@ func (x *Index) UpTo(ctx context.Context, size int64) error {
 		case size-has > awaitedMax:
 			return &Behind{has, size}
 		}
-		select {
-		case x.awaited <- struct{}{}:
-		default:
-		}
+		periodic.Wake(x.awaited)
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -455,9 +453,7 @@ func number(v pci.Value, path ...string) int64 {
 	return n
 }
 
-func timeText(at time.Time) string {
-	return at.UTC().Format("2006-01-02T15:04:05.000Z")
-}
+func timeText(at time.Time) string { return outcome.Time(at.UnixMilli()).String() }
 
 // addProof adds the information from the ledger to a call from this machine's log.
 func (r *Row) addProof(of *Row) {

@@ -10,13 +10,13 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"time"
 
 	collector "go.opentelemetry.io/proto/slim/otlp/collector/logs/v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 )
 
@@ -168,16 +168,7 @@ func (e *Exporter) accepted(records int, answer []byte) {
 	}
 }
 
-// retryAfterOf parses a Retry-After header, which has seconds or a date.
+// retryAfterOf returns the wait that a Retry-After header asks for, up to retryAfterMax.
 func retryAfterOf(text string, now time.Time) time.Duration {
-	seconds, err := strconv.ParseInt(text, 10, 32)
-	wait := time.Duration(seconds) * time.Second
-	if err != nil {
-		at, err := http.ParseTime(text)
-		if err != nil {
-			return 0
-		}
-		wait = at.Sub(now)
-	}
-	return min(max(wait, 0), retryAfterMax)
+	return min(wire.RetryAfter(text, now), retryAfterMax)
 }

@@ -99,7 +99,8 @@ func median(sorted []float64) float64 {
 }
 
 func (r *report) describe(o options, systems []*entrant) {
-	r.Processor, r.Kernel = proc.Field("cpuinfo", "model name"), strings.TrimSpace(read("/proc/sys/kernel/osrelease"))
+	kernel, _ := os.ReadFile("/proc/sys/kernel/osrelease") // the report can do without it
+	r.Processor, r.Kernel = proc.Field("cpuinfo", "model name"), strings.TrimSpace(string(kernel))
 	r.Processors, r.Go, r.Flags = runtime.NumCPU(), runtime.Version(), o.flags
 	modules := map[string]string{"etcd": "go.etcd.io/etcd/server/v3", "tessera": "github.com/transparency-dev/tessera", "cometbft": "github.com/cometbft/cometbft"}
 	build, ok := debug.ReadBuildInfo()
@@ -117,12 +118,6 @@ func (r *report) describe(o options, systems []*entrant) {
 			}
 		}
 	}
-}
-
-// read returns the text of a file, or "" if there is no such file.
-func read(path string) string {
-	text, _ := os.ReadFile(path) //nolint:gosec // of the kernel's own files
-	return string(text)
 }
 
 func (r *report) finish() {

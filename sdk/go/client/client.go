@@ -13,13 +13,13 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
@@ -209,7 +209,7 @@ func (c *Client) do(ctx context.Context, r request) (*answer, error) {
 			if p == nil || !p.Temporary() || ans.receipt() != nil { // a refusal is final
 				return ans, nil
 			}
-			last, asked = p, retryAfter(ans.header, time.Now())
+			last, asked = p, wire.RetryAfter(ans.header.Get("Retry-After"), time.Now())
 		}
 		if ctx.Err() == nil {
 			skip()
@@ -272,18 +272,6 @@ func (c *Client) attempt(ctx context.Context, node *endpoint, r request) (*answe
 		return nil, fmt.Errorf("the answer of %s has more than %d bytes", node.base, limit)
 	}
 	return &answer{status: res.StatusCode, header: res.Header, body: text}, nil
-}
-
-// retryAfter reads Retry-After in both of its forms, RFC 9110 §10.2.3.
-func retryAfter(h http.Header, now time.Time) time.Duration {
-	text := h.Get("Retry-After")
-	if seconds, err := strconv.ParseUint(text, 10, 31); err == nil {
-		return time.Duration(seconds) * time.Second
-	}
-	if at, err := http.ParseTime(text); err == nil {
-		return max(at.Sub(now), 0)
-	}
-	return 0
 }
 
 func (a *answer) media() string {
