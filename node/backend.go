@@ -149,10 +149,16 @@ func (b backend) Ready(context.Context) error {
 
 func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 	s, err := b.n.Status()
-	if err == nil {
-		b.n.status.AddVitals(ctx, s)
+	if err != nil {
+		return s, err
 	}
-	return s, err
+	b.n.status.AddVitals(ctx, s)
+	if b.n.region.Load() == nil { // a member learns of the parent from a voter
+		if standing, err := b.n.relay.Standing(ctx); err == nil {
+			s.Parent = standing.Parent
+		}
+	}
+	return s, nil
 }
 
 func (b backend) Patterns(_ context.Context, f wire.PatternFilter, from, limit int) ([]wire.Pattern, error) {

@@ -1,9 +1,11 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -115,4 +117,73 @@ func TestAParentReadsNothingWithItsChildsToken(t *testing.T) {
 			}
 		}
 	})
+}
+
+// withFalseReceipts is a parent that accepts anchors, and replaces the value of one member of each receipt.
+func withFalseReceipts(member, value string) func(http.Handler) http.Handler {
+	return func(h http.Handler) http.Handler {
+		mux := http.NewServeMux()
+		mux.Handle("GET /", h)
+		mux.HandleFunc("POST /", func(w http.ResponseWriter, r *http.Request) {
+			got := httptest.NewRecorder()
+			h.ServeHTTP(got, r)
+			w.Header().Set("Content-Type", wire.MediaJSON)
+			_, _ = fmt.Fprint(w, regexp.MustCompile(`"`+member+`":[^,]+`).ReplaceAllString(got.Body.String(), `"`+member+`":`+value))
+		})
+		return mux
+	}
+}
+
+// The child repeats the index of a pending anchor in later requests, also to the parent's honest nodes.
+func TestAFalseReceiptDoesNotStopAnchorsForGood(t *testing.T) {
+	for name, index := range map[string]func(size int64) int64{
+		"an index that no node accepts": func(int64) int64 { return 1e17 },
+		"the index of a later entry":    func(size int64) int64 { return size + 1 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				parent, child := anchoredPair(t, oneVoter(), oneVoter())
+				before := child.status("a").Anchor
+				parent.proxy.Store(new(withFalseReceipts("index", fmt.Sprint(index(before.Index+1)))))
+				last := child.step("a")
+				child.within(t, time.Minute, "the false receipt", func() bool { return child.status("a").Anchor.Index == index(before.Index+1) })
+				parent.proxy.Store(nil)
+				parent.step("a")
+				child.verified(5*time.Minute, child.reader(child.leader("a")).RootBundle, last)
+			})
+		})
+	}
+}
+
+// The status of each node repeats parts of the parent's answers. A container's health check reads it.
+func TestAParentCannotBreakItsChildsStatus(t *testing.T) {
+	for name, c := range map[string]struct {
+		proxy func(http.Handler) http.Handler
+		says  string
+	}{
+		"a time after the year 9999": {proxy: withFalseReceipts("time", `"9999-12-31T23:59:59-01:00"`)},
+		"a text that is not UTF-8": {says: "redirect", proxy: func(http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Location", "/\xff")
+				w.WriteHeader(http.StatusMultipleChoices)
+			})
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				parent, child := anchoredPair(t, oneVoter(), Config{Regions: 1, Voters: 1, Members: 1})
+				parent.proxy.Store(&c.proxy)
+				child.step("a")
+				<-time.After(20 * time.Second)
+				for _, n := range child.Nodes("a") {
+					s, err1 := child.reader(n).Status(t.Context())
+					tree, err2 := child.reader(n).Tree(t.Context(), "", 0)
+					child.must(errors.Join(err1, err2))
+					if s.Parent == nil || s.Parent.RootSize == 0 || !strings.Contains(s.Parent.Error, c.says) {
+						t.Errorf("%s has the parent %+v in its status and %+v in its tree, want entries at the root and the error %q", n.Name(), s.Parent, tree.Parent, c.says)
+					}
+				}
+			})
+		})
+	}
 }

@@ -16,6 +16,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -206,7 +207,7 @@ func (r *Relay) tryAll(ctx context.Context) (err error) {
 
 // report shows an error in the status, and logs it unless the log has one of its kind.
 func (r *Relay) report(err error) {
-	text := fmt.Sprintf("%.600s", err) // the parent has written a part of it
+	text := strings.ToValidUTF8(fmt.Sprintf("%.600s", err), "?") // the parent has written a part of it, and nodes refuse invalid UTF-8
 	kind := text
 	if !errors.Is(err, errRefused) {
 		kind, text = "failed", text+"; the region tries again by itself: check --parent and the parent's nodes"

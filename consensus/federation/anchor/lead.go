@@ -84,10 +84,7 @@ func (r *Relay) lead(ctx context.Context) error {
 		}
 		err = r.connect(ctx, doc)
 	case len(r.pending) > 0 && isDue(&r.due.poll, interval/5):
-		var link *wire.Link
-		if link, err = r.ask(ctx, client.LinkQuery{Have: r.Status().RootSize, Stale: true}); err == nil {
-			err = r.keep(link.Chain)
-		}
+		err = r.poll(ctx)
 	}
 	if (err == nil || errors.Is(err, errChain)) && !time.Now().Before(r.due.anchor) {
 		err = cmp.Or(r.anchor(ctx), err)
@@ -159,14 +156,24 @@ func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
 // ask reads the region's link. It has the version of the document even if the parent does not know the key.
 func (r *Relay) ask(ctx context.Context, q client.LinkQuery) (*wire.Link, error) {
 	q.Child, q.Region = r.conn.Name, r.conn.Region
-	for _, a := range r.pending {
-		q.Pending = append(q.Pending, a.Index)
-	}
 	link, err := r.conn.Client.Link(ctx, q)
 	if p, ok := errors.AsType[*wire.Problem](err); ok && p.Status == http.StatusForbidden {
 		return &wire.Link{Document: p.ChildDocument}, fmt.Errorf("%w: %w", errRefused, p)
 	}
 	return link, err
+}
+
+// poll asks for the chain of a pending anchor. Only this request names them, so a false index cannot make [Relay.connect] fail.
+func (r *Relay) poll(ctx context.Context) error {
+	q := client.LinkQuery{Have: r.Status().RootSize, Stale: true}
+	for _, a := range r.pending {
+		q.Pending = append(q.Pending, a.Index)
+	}
+	link, err := r.ask(ctx, q)
+	if err != nil {
+		return err
+	}
+	return r.keep(link.Chain)
 }
 
 // keep checks a chain from the parent, if there is one, and serves it from now on.
@@ -255,6 +262,7 @@ func (r *Relay) anchor(ctx context.Context) error {
 // setLast records the last anchor. Under load, it is always too new for the parent's chain, so the relay also remembers earlier
 // ones. If there are too many, it keeps the oldest, because they reach the root first.
 func (r *Relay) setLast(a wire.Anchor) {
+	r.pending = slices.DeleteFunc(r.pending, func(p wire.Anchor) bool { return p.Index > a.Index }) // a node has lied, or the parent was restored
 	if r.conn.last = a; a.Size == 0 {
 		return
 	}
