@@ -221,6 +221,9 @@ func (m *Machine) adoptChild(j *judgement) error {
 	if err != nil {
 		return fmt.Errorf("child %q: %w", c.Name, err)
 	}
+	if j.sender.child.unlisted && !a.signedIn(&was.Regions[0]) {
+		return refuse(pci.RejectQuorumFailed, ReasonChildAdoption)
+	}
 	// One region's recovery key may remove a second region. That is safe only if the first was trusted alone just before.
 	next, err := a.Check(was)
 	if err != nil || a.Proof != nil && len(was.Regions) > 1 && !c.WasAlone {
@@ -229,6 +232,17 @@ func (m *Machine) adoptChild(j *judgement) error {
 	c.WasAlone = len(was.Regions) == 1
 	c.Adoptions++
 	return m.putChild(c, next, j.at.log)
+}
+
+// signedIn reports whether an operator or the recovery key of a region has signed the document's digest. [Adoption.Check] finds that
+// out too, but only after it has parsed the document, and a stranger can make that slow.
+func (a *Adoption) signedIn(r *federation.Region) bool {
+	if a.Proof == nil {
+		return false
+	}
+	key, digest := a.Proof.Sender.PublicKey, federation.DigestOf(a.Document)
+	named, _ := a.Proof.Payload.Data.Get("digest")
+	return (r.IsOperator(key) || r.IsRecoveryKey(key)) && named.String() == hexOf(digest[:]) && a.Proof.Verify() == nil
 }
 
 func checkChildSize(d *federation.Document) error {

@@ -154,6 +154,33 @@ func TestNewKeysAreNeverOnlyRateLimited(t *testing.T) {
 	r.refusedAs(fsm.ReasonChildKey, withoutEntry, c.brings("a", bad))
 }
 
+// Anybody may send the adoption of a child of one region. A document with thousands of faults takes milliseconds to parse.
+func TestAStrangersDocumentIsNotParsed(t *testing.T) {
+	const faults = 4000
+	r := newRig(t, testfed.New(1, 1))
+	c := r.child("leaf", 1)
+	_, genuine := c.adoption(unchanged)
+	var unknown strings.Builder
+	for i := range faults {
+		fmt.Fprintf(&unknown, `"%04d":0,`, i)
+	}
+	document := []byte(strings.Replace(string(genuine.Document), `"breaker":{`, `"breaker":{`+unknown.String(), 1))
+	adopts := map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", federation.DigestOf(document))}
+	forged := c.Operator("a", r.now).Sign(fsm.ActionFederationAdopt, adopts, "")
+	forged, err := pci.DecodeCanonical([]byte(strings.Replace(string(forged.Canonical()), fmt.Sprintf("%x", forged.Signature.Value), fmt.Sprintf("%x", genuine.Proof.Signature.Value), 1)))
+	if err != nil || forged.Verify() == nil {
+		t.Fatalf("the proof was not forged: %v", err)
+	}
+	c.Cosign["a"] = testfed.Key("stranger")
+	for name, proof := range map[string]*pci.Envelope{"no proof": nil, "the proof of another document": genuine.Proof, "a false signature": forged,
+		"the stranger's proof": c.Keyholder(testfed.Key("stranger"), r.now).Sign(fsm.ActionFederationAdopt, adopts, "")} {
+		env := c.brings("a", &fsm.Adoption{Document: document, Proof: proof})
+		if n := testing.AllocsPerRun(1, func() { r.refusedAs(fsm.ReasonChildAdoption, withoutEntry, env) }); n > faults {
+			t.Errorf("with %s, the refusal took %.0f allocations: the document was parsed", name, n)
+		}
+	}
+}
+
 func TestOneOperatorOfSeveralCannotChangeChildren(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3, testfed.TwoOperators))
 	register, err := fsm.RegisterChildData("a", "leaf", testfed.NewChild("leaf", 1).Document)

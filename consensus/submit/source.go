@@ -21,7 +21,7 @@ const (
 	badSignaturesBurst   = 256      // bad signatures, and other proofs without a ledger entry, that a client may send at once
 	badSignaturesPerSec  = 32       // and per second in the long run
 	repeatedCost         = 1.0 / 32 // what a repeated proof or a missed tip counts, in bad signatures; low, so that a client can repeat everything after a failure
-	falseAdoptionCost    = 64       // what a stranger's false adoption for a child counts: each replica parses two documents and checks signatures
+	falseAdoptionCost    = 64       // what a stranger's false adoption for a child counts: each replica parses the child's document and checks a signature
 	overloadedRetryAfter = time.Second
 )
 
