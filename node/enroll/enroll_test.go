@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -152,6 +153,21 @@ func TestTheSameNodeMayAskAgainAfterTheHour(t *testing.T) {
 		t.Errorf("first %+v, then %+v, with %d proofs: %v", first, again, r.submitted, err)
 	}
 	wantRefusal(t, in, "another node", r.applicant(t, "other", "token"))
+}
+
+// The owner of a stolen token learns which node to retire. The thief, or whoever reads its proof in the ledger, cannot write to Raft's log.
+func TestAUsedTokenNamesItsNode(t *testing.T) {
+	in, r := newInviter(t)
+	thief, replayed := r.applicant(t, "thief", "token"), r.applicant(t, "reader", "")
+	if _, err := in.Invite(t.Context(), thief); err != nil {
+		t.Fatal(err)
+	}
+	replayed.Proof = thief.Proof
+	for _, from := range []p2p.Applicant{r.applicant(t, "owner", "token"), replayed} {
+		if _, err := in.Invite(t.Context(), from); err == nil || !strings.Contains(err.Error(), "--retire-node "+thief.ID.String()) || r.submitted != 1 {
+			t.Errorf("got %v after %d proofs; want the thief's peer ID, and only its proof", err, r.submitted)
+		}
+	}
 }
 
 func TestInDefaultHome(t *testing.T) {

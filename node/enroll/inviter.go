@@ -101,6 +101,10 @@ func (in *Inviter) useToken(ctx context.Context, node federation.Key, proof []by
 	if err != nil || inv.Node == node {
 		return inv, err
 	}
+	if inv.Node != (federation.Key{}) {
+		return p2p.Invitation{}, refuse("another node has used this token already; %s. If the token was stolen, the operator must also shut that node out: `bizra federation amend --retire-node %v`",
+			askOperator, p2p.PeerID(inv.Node))
+	}
 	decided, err := in.Node.Submit(submit.WithSource(ctx, env.Sender.AgentID), [][]byte{proof})
 	if err == nil {
 		err = in.Node.ReadCurrent(ctx, read)

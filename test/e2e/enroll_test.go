@@ -115,7 +115,7 @@ func TestJoinWithAToken(t *testing.T) {
 			t.Errorf("bizra %v: exit code %d, a home is left: %t, %s; want %q", args, code, exists(home), errOut, says)
 		}
 	}
-	_, key := r.Key("stranger")
+	keyFile, key := r.Key("stranger")
 	stranger := dialled(t, key, r.Voters[0])
 	if err := p2p.Call(t.Context(), stranger, stranger.Network().Peers()[0], p2p.ProtocolEntries, new(0), new(0)); !errors.Is(err, p2p.ErrCallRefused) {
 		t.Errorf("with open registration, a stranger asks for entries: %v", err)
@@ -125,6 +125,13 @@ func TestJoinWithAToken(t *testing.T) {
 	}
 	node := paste(t, dir, line...)
 	c, s := node.member()
+	const text = "Only voters keep these words."
+	r.MustBizra("session", "open", "s", "--key", keyFile, "--node", voter.HTTP)
+	r.MustBizra("session", "step", "s", "--key", keyFile, "--node", voter.HTTP, "--command", "go test ./...", "--description", text)
+	Await(t, "wait until the member has the step", func(ctx context.Context) error {
+		_, err := c.Session(ctx, "s")
+		return err
+	})
 	var record workload.Record
 	agent := r.Agent("agent", &record, r.Voters[0])
 	agent.Client = c
@@ -134,6 +141,11 @@ func TestJoinWithAToken(t *testing.T) {
 
 	node.stop()
 	r.Voters[0].Kill()
+	onVoter, err1 := filesWithWords(r.Voters[0].Home, text)
+	onMember, err2 := filesWithWords(dir, text, strings.TrimPrefix(line[4], "join-"))
+	if err := errors.Join(err1, err2); err != nil || len(onVoter) == 0 || len(onMember) > 0 {
+		t.Errorf("the text is in %v, and the member has it or the token in %v: %v", onVoter, onMember, err)
+	}
 	r.Voters[0].Start()
 	if _, again := paste(t, dir, line...).member(); again.PeerID != s.PeerID || len(again.Voters) != 1 {
 		t.Errorf("node %s came back as %s, with the voters %+v", s.PeerID, again.PeerID, again.Voters)
