@@ -142,7 +142,7 @@ var sentences = map[string]string{
 	reasonOneRegion:              "A federation of one region needs no approvals; adopt the document with federation.adopt.",
 	reasonVersionNotNext:         "data.version must be one more than that of the document in force; GET /v1/federation shows it.",
 	reasonChildExists:            "A child has or had this name, and a name is never used twice; choose another one.",
-	ReasonChildUnknown:           "No child has this name in this region; an operator of the parent registers it with `bizra child add`.",
+	ReasonChildUnknown:           "No child has this name in this region; `bizra child list` shows the names that its operators have registered.",
 	ReasonChildRemoved:           "An operator has removed this child; register it anew under another name with `bizra child add`.",
 	reasonChildrenFull:           fmt.Sprintf("A region has at most %d children; remove one, or register this one in another region.", ChildrenMax),
 	reasonChildTooLarge:          fmt.Sprintf("The document of a child has at most %d regions and %d bytes; make it smaller, and register it anew.", ChildRegionsMax, ChildDocumentBytesMax),

@@ -56,17 +56,17 @@ func runChildAdd(cmd *cobra.Command, c *client.Client, args []string) error {
 	if err := asOperator(cmd, c, register, "child %s is registered", name); err != nil || asJSON(cmd) {
 		return err
 	}
-	options := ""
-	for _, url := range must(targets(cmd)) { // dial has checked them
+	urls := must(targets(cmd)) // dial has checked them
+	for i, url := range urls {
 		if !strings.HasPrefix(url, "http") { // a socket or a multiaddr
-			url = "URL-OF-A-NODE"
+			urls[i] = "URL-OF-A-NODE"
 		}
-		options += " --parent " + words.Shell(url)
 	}
+	options := " --parent " + words.Shell(strings.Join(urls, ","))
 	if name != doc.Name {
 		options += " --parent-name " + name
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Start each voter of %s with these options. Repeat --parent for more nodes of this region:\n %s\n", doc.Name, options)
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Start each voter of %s with these options. Add more nodes of this region to --parent, separated by commas:\n %s\n", doc.Name, options)
 	return err
 }
 
