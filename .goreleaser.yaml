@@ -101,7 +101,7 @@ dockers_v2:
     images: [ghcr.io/bizra/bizra]
     tags: ["{{ .Version }}", "{{ if not .Prerelease }}latest{{ end }}"]
     platforms: [linux/amd64, linux/arm64]
-    extra_files: [deploy/docker/home]
+    extra_files: [deploy/docker/home, dist-files/ca-certificates.crt]
     labels:
       org.opencontainers.image.source: https://github.com/bizra/bizra
       org.opencontainers.image.revision: "{{ .FullCommit }}"
@@ -116,7 +116,6 @@ dockers_v2:
     ids: [bizra-lake]
     dockerfile: deploy/docker/lake.Dockerfile
     images: [ghcr.io/bizra/bizra-lake]
-    extra_files: [deploy/docker/home, dist-files/ca-certificates.crt]
 
 # A list of all modules in each program (CycloneDX), made from the program itself.
 sboms:

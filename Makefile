@@ -104,11 +104,11 @@ fmt: ## Format the Go files
 # The folder has the layout that GoReleaser gives to the same Dockerfile.
 image: ca-bundle ## Build the container images localhost/bizra, localhost/bizra-sim and localhost/bizra-lake (needs buildah or docker)
 	@rm -rf bin/image && mkdir -p bin/image/deploy/docker && cp -r deploy/docker/home bin/image/deploy/docker/
+	mkdir bin/image/dist-files && cp dist-files/ca-certificates.crt bin/image/dist-files/
 	GOOS=linux $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/image/linux/$$($(GO) env GOARCH)/ ./cmd/bizra ./cmd/bizra-sim
 	$(BUILD_IMAGE) --build-arg TARGETPLATFORM=linux/$$($(GO) env GOARCH) -t localhost/bizra -f deploy/docker/Dockerfile bin/image
 	$(BUILD_IMAGE) --build-arg TARGETPLATFORM=linux/$$($(GO) env GOARCH) -t localhost/bizra-sim -f deploy/docker/sim.Dockerfile bin/image
 	GOOS=linux $(GO) build -C storage/lake -trimpath -ldflags '$(LDFLAGS)' -o '$(CURDIR)'/bin/image/linux/$$($(GO) env GOARCH)/ ./cmd/bizra-lake
-	mkdir bin/image/dist-files && cp dist-files/ca-certificates.crt bin/image/dist-files/
 	$(BUILD_IMAGE) --build-arg TARGETPLATFORM=linux/$$($(GO) env GOARCH) -t localhost/bizra-lake -f deploy/docker/lake.Dockerfile bin/image
 
 .PHONY: ca-bundle

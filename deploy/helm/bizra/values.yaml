@@ -24,8 +24,8 @@ tlsSecret: ""
 # Set this in place of tlsSecret if the cluster encrypts the traffic between pods, as a service mesh does. Clients then use plain HTTP.
 encryptedNetwork: false
 
-# Secret with the file `tokens` and other files for docs/guides/access.md, such as `oidc-secret` and `oidc-cookie-secret`. Nodes find them in /etc/bizra/access. After a change,
-# restart the pods.
+# Secret with the file `tokens` and other files for docs/guides/access.md, such as `oidc-secret` and `oidc-cookie-secret`. Nodes find them in /etc/bizra/access. If it has
+# a `ca.crt`, nodes also trust that authority, for example for a parent. After a change, restart the pods.
 accessSecret: ""
 
 # The chart requires both tokens or logins, and encryption. This allows a region without them. Every pod that the network policy admits can then read its state.

@@ -66,6 +66,9 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- if .Values.accessSecret }}
+            - {name: SSL_CERT_FILE, value: /etc/bizra/access/ca.crt} # may be missing; the image's authorities count too
+            {{- end }}
           ports:
             - {name: http, containerPort: 8420}
             - {name: p2p, containerPort: 4420}
