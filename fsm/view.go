@@ -103,9 +103,6 @@ func (v *View) Region() string { return v.region }
 // Ledger returns the ledger for reading.
 func (v *View) Ledger() ledger.View { return ledger.View{Reader: v.snap} }
 
-// AppliedIndex returns the index of the last Raft entry that was applied.
-func (v *View) AppliedIndex() uint64 { return v.meta.Index }
-
 // LogTimeMillis returns the log time of the last entry, or 0 before genesis.
 func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }
 

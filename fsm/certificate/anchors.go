@@ -79,16 +79,7 @@ func (c *AnchorChain) Path() (Path, error) {
 	return path, nil
 }
 
-// Lowest checks the chain like [AnchorChain.Path], and returns its last checkpoint. [Include] needs that size for Extend and Bundle.
-func (c *AnchorChain) Lowest() (*checkpoint.Checkpoint, error) {
-	path, err := c.Path()
-	if err != nil {
-		return nil, err
-	}
-	return path[len(path)-1].Checkpoint, nil
-}
-
-// Extend returns the chain of a child. The child's anchor must be included under the lowest checkpoint.
+// Extend returns the chain of a child. The child's anchor must be included under the last checkpoint of [AnchorChain.Path].
 func (c *AnchorChain) Extend(anchor Included) (*AnchorChain, error) {
 	longer := &AnchorChain{c.Certificate, c.Documents, append(append([]Included{}, c.Anchors...), anchor)}
 	if _, err := longer.Path(); err != nil {
@@ -97,7 +88,7 @@ func (c *AnchorChain) Extend(anchor Included) (*AnchorChain, error) {
 	return longer, nil
 }
 
-// Bundle returns the bundle of an entry that is included under the lowest checkpoint. It checks nothing.
+// Bundle returns the bundle of an entry that is included under the last checkpoint of [AnchorChain.Path]. It checks nothing.
 func (c *AnchorChain) Bundle(entry Included) *Bundle {
 	return &Bundle{Certificate: c.Certificate, Documents: c.Documents, Anchors: c.Anchors, Entry: entry}
 }

@@ -59,9 +59,9 @@ func TestChainGrowsByAnchors(t *testing.T) {
 			t.Fatal("Extend changed the parent's chain")
 		}
 		chain = must[*certificate.AnchorChain](t)(certificate.ParseAnchorChain(must[[]byte](t)(longer.Marshal())))
-		lowest, err := chain.Lowest()
-		if want := fmt.Sprintf("c%d/a", 7-i); err != nil || lowest.Origin != want {
-			t.Fatalf("the lowest checkpoint is %v, want one of %s: %v", lowest, want, err)
+		lowest := must[certificate.Path](t)(chain.Path())[i+1].Checkpoint
+		if want := fmt.Sprintf("c%d/a", 7-i); lowest.Origin != want {
+			t.Fatalf("the lowest checkpoint is %v, want one of %s", lowest, want)
 		}
 		// The next anchor is an entry of that ledger.
 		if v := certificate.VerifyBundle(must[[]byte](t)(chain.Bundle(b.Anchors[i+1]).Marshal()), root); !v.Valid() || len(v.Path) != i+2 {

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 )
@@ -184,11 +184,7 @@ func (a *audit) certificate() (string, error) {
 	if len(cosigners) > 0 {
 		by = "cosigned by " + strings.Join(cosigners, ", ")
 	}
-	return fmt.Sprintf("signed by %s, %s: %d entries, log time %s", c.Region(), by, c.Size, when(c.TimeMillis)), nil
-}
-
-func when(millis int64) string {
-	return time.UnixMilli(millis).UTC().Format("2006-01-02T15:04:05.000Z")
+	return fmt.Sprintf("signed by %s, %s: %d entries, log time %s", c.Region(), by, c.Size, outcome.Time(c.TimeMillis)), nil
 }
 
 func (a *audit) inclusion() (string, error) {
@@ -213,7 +209,7 @@ func (in Included) entry(c *checkpoint.Checkpoint) (*fsm.Entry, error) {
 	case e.Region != c.Region() || e.Index != in.Index:
 		return nil, fmt.Errorf("it says that it is entry %d of region %q, but it is entry %d of region %q", e.Index, e.Region, in.Index, c.Region())
 	case e.TimeMillis > c.TimeMillis:
-		return nil, fmt.Errorf("its time, %s, is after the checkpoint's log time", when(e.TimeMillis))
+		return nil, fmt.Errorf("its time, %s, is after the checkpoint's log time", outcome.Time(e.TimeMillis))
 	case e.Outcome.Head != "" && (e.Envelope == nil || e.Outcome.Head != fmt.Sprintf("%x", e.Envelope.Digest())):
 		return nil, fmt.Errorf("its head, %.64q, is not the digest of its proof", e.Outcome.Head)
 	}
@@ -230,7 +226,7 @@ func (a *audit) entry() (string, error) {
 	if len(a.below) > 0 {
 		of = a.report.Path.String()
 	}
-	told := fmt.Sprintf("entry %d of %s at %s: ", e.Index, of, when(e.ClockMillis()))
+	told := fmt.Sprintf("entry %d of %s at %s: ", e.Index, of, outcome.Time(e.ClockMillis()))
 	if e.Envelope == nil {
 		return told + fmt.Sprintf("%s, document version %d", e.Kind, e.Outcome.Document), nil
 	}
