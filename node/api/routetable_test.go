@@ -20,5 +20,5 @@ func RouteRoles() map[string]access.Role {
 
 // ContextOfConn returns the context of a connection's requests.
 func ContextOfConn(ctx context.Context, c net.Conn) context.Context {
-	return withPeerKey(ctx, &conn{Conn: c})
+	return withPeerKey(ctx, c)
 }

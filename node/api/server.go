@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node/access"
 )
@@ -29,7 +30,7 @@ type Server struct {
 	bundles  *semaphore.Weighted // bytes
 	bundling chan struct{}       // one slot for each bundle that is being read
 	readers  atomic.Pointer[[][32]byte]
-	conns    *conns
+	conns    *connlimit.Limit
 	limiter  *access.Limiter // nil without a limit
 	waits    places
 	looking  chan struct{} // one slot for each waiting request that looks at the state
@@ -56,7 +57,7 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, backend: backend, metrics: m, requests: make(chan struct{}, cfg.RequestsMax), bodies: semaphore.NewWeighted(cfg.BodiesBytesMax),
 		bundles: semaphore.NewWeighted(cfg.BundlesBytesMax), bundling: make(chan struct{}, bundlesReadMax)}
 	s.waits, s.streams = newPlaces(m, turnedWaits, cfg.WaitsMax), newPlaces(m, turnedStreams, cfg.StreamsMax)
-	s.conns = newConns(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections))
+	s.conns = connlimit.New(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections).Inc)
 	s.looking, s.stopping = make(chan struct{}, looksMax), make(chan struct{})
 	s.stop = sync.OnceFunc(func() { close(s.stopping) })
 	s.readers.Store(&cfg.Readers)
@@ -79,14 +80,14 @@ func New(backend Backend, cfg Config) (*Server, error) {
 		IdleTimeout:       idleTimeout,
 		ConnContext:       connContext,
 		MaxHeaderBytes:    HeaderBytesMax - headerSlackBytes,
-		ConnState:         s.conns.note,
+		ConnState:         s.conns.Note,
 		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
 	return s, nil
 }
 
 func connContext(ctx context.Context, c net.Conn) context.Context {
-	return withConn(withAddress(withPeerKey(ctx, c), c), c)
+	return connlimit.WithConn(withAddress(withPeerKey(ctx, c), c), c)
 }
 
 // Handler returns the handler for tests and for other servers. The limits on connections do not apply.
@@ -102,12 +103,12 @@ func (s *Server) SetReaders(keys [][32]byte) error {
 }
 
 // Serve handles the connections of a listener until Shutdown, and then returns nil. It closes the listener.
-func (s *Server) Serve(l net.Listener) error { return s.serve(s.conns.listen(l)) }
+func (s *Server) Serve(l net.Listener) error { return s.serve(s.conns.Listen(l)) }
 
 // ServeTLS does the same over TLS. The limits on connections apply below TLS. Closing a TLS connection sends a message,
 // which would block if the client does not read.
 func (s *Server) ServeTLS(l net.Listener, cfg *tls.Config) error {
-	return s.serve(tls.NewListener(s.conns.listen(l), cfg))
+	return s.serve(tls.NewListener(s.conns.Listen(l), cfg))
 }
 
 func (s *Server) serve(l net.Listener) error {
@@ -123,7 +124,7 @@ func (s *Server) serve(l net.Listener) error {
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.draining.Store(true)
 	s.stop()
-	s.conns.closeUnasked()
+	s.conns.CloseUnasked()
 	if err := s.http.Shutdown(ctx); err != nil {
 		return errors.Join(fmt.Errorf("stop the HTTP API: %w", err), s.http.Close())
 	}

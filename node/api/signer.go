@@ -5,12 +5,14 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strings"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/pci"
 )
@@ -39,10 +41,7 @@ func withCredentials(r *http.Request) *http.Request {
 }
 
 func withPeerKey(ctx context.Context, c net.Conn) context.Context {
-	if counted, ok := c.(*conn); ok {
-		c = counted.Conn
-	}
-	if peer, ok := c.(interface{ RemoteKey() []byte }); ok {
+	if peer, ok := connlimit.Unwrap(c).(interface{ RemoteKey() []byte }); ok {
 		return context.WithValue(ctx, peerKeyKey{}, peer.RemoteKey())
 	}
 	return ctx
@@ -132,4 +131,20 @@ func StreamCheck(backend Backend, cfg Config) func(ctx context.Context, from str
 		}
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: failed(err).Detail}
 	}
+}
+
+type addressKey struct{}
+
+func withAddress(ctx context.Context, c net.Conn) context.Context {
+	at, err := netip.ParseAddrPort(c.RemoteAddr().String())
+	if err != nil {
+		return ctx // for example a Unix socket
+	}
+	return context.WithValue(ctx, addressKey{}, at.Addr().Unmap())
+}
+
+// ClientAddress returns the IP address that a request came from, if there is one. Behind a proxy, it is the proxy's.
+func ClientAddress(ctx context.Context) (addr netip.Addr, ok bool) {
+	addr, ok = ctx.Value(addressKey{}).(netip.Addr)
+	return addr, ok
 }

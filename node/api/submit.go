@@ -15,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
@@ -120,7 +121,7 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 			taken = grown
 			body = append(make([]byte, 0, grown), body...)
 		}
-		received := receiving(r)
+		received := connlimit.Receiving(r)
 		n, err := r.Body.Read(body[len(body):cap(body)])
 		received()
 		body = body[:len(body)+n]

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/sdk/wire"
@@ -29,7 +30,7 @@ func (s *Server) wrap(rt *route) http.Handler {
 		id, began := requestID(r), time.Now()
 		w.Header().Set(wire.HeaderRequestID, id)
 		nothingToRead(w, r)
-		busy(r)
+		connlimit.Busy(r)
 		sw := &statusWriter{ResponseWriter: w, status: http.StatusOK}
 		cause := s.respond(sw, r, id, rt)
 		s.record(r, id, rt.path, sw.status, time.Since(began), cause)

@@ -1,23 +1,21 @@
-package api
+// Package connlimit limits the open connections of an HTTP server. A new connection beyond the limit replaces the one that has been idle
+// for longest. So clients that connect without a request, or never finish one, cannot block others. A connection is never closed for
+// another while the server has marked it [Busy].
+package connlimit
 
 import (
 	"context"
 	"crypto/tls"
 	"net"
 	"net/http"
-	"net/netip"
 	"slices"
 	"sync"
-
-	"github.com/prometheus/client_golang/prometheus"
 )
 
-// conns limits the number of open connections. A new connection beyond the limit replaces the one that has been idle
-// for longest. So clients that connect without a request, or never finish one, cannot block others. A connection
-// whose request is being answered is never closed for another.
-type conns struct {
+// Limit counts the connections of one server. That must serve [Limit.Listen], with [Limit.Note] as ConnState and [WithConn] as ConnContext.
+type Limit struct {
 	max     int
-	evicted prometheus.Counter
+	evicted func()
 
 	mu     sync.Mutex
 	idle   []*conn // connections that may be closed, the longest idle first
@@ -26,25 +24,27 @@ type conns struct {
 	freed  chan struct{} // signals that a connection was closed or became idle; capacity 1
 }
 
-func newConns(limit int, evicted prometheus.Counter) *conns {
-	return &conns{max: limit, evicted: evicted, freed: make(chan struct{}, 1)}
+// New returns a limit that calls evicted for each connection that it closes for another.
+func New(limit int, evicted func()) *Limit {
+	return &Limit{max: limit, evicted: evicted, freed: make(chan struct{}, 1)}
 }
 
 type conn struct {
 	net.Conn
-	all *conns
+	all *Limit
 
 	asked bool // the client has begun to send a request, and does not have the whole answer; under all.mu
 	gone  bool // under all.mu
 }
 
-func (s *conns) listen(l net.Listener) net.Listener {
+// Listen returns a listener whose connections count.
+func (s *Limit) Listen(l net.Listener) net.Listener {
 	return &boundListener{Listener: l, conns: s, closed: make(chan struct{})}
 }
 
 type boundListener struct {
 	net.Listener
-	conns  *conns
+	conns  *Limit
 	once   sync.Once
 	closed chan struct{}
 }
@@ -73,7 +73,7 @@ func (l *boundListener) Close() error {
 }
 
 // take adds a connection. If necessary, it closes an idle one. It returns nil if there is none.
-func (s *conns) take(c net.Conn) *conn {
+func (s *Limit) take(c net.Conn) *conn {
 	s.mu.Lock()
 	var evicted *conn
 	if s.count >= s.max && len(s.idle) > 0 {
@@ -88,14 +88,14 @@ func (s *conns) take(c net.Conn) *conn {
 	}
 	s.mu.Unlock()
 	if evicted != nil {
-		s.evicted.Inc()
+		s.evicted()
 		_ = evicted.Close()
 	}
 	return taken
 }
 
 // forget removes a connection. The caller must hold mu.
-func (s *conns) forget(c *conn) {
+func (s *Limit) forget(c *conn) {
 	if c.gone {
 		return
 	}
@@ -105,11 +105,19 @@ func (s *conns) forget(c *conn) {
 	s.wake()
 }
 
-func (s *conns) wake() {
+func (s *Limit) wake() {
 	select {
 	case s.freed <- struct{}{}:
 	default:
 	}
+}
+
+// Unwrap returns the connection that a [Limit] has wrapped, or c itself.
+func Unwrap(c net.Conn) net.Conn {
+	if counted, ok := c.(*conn); ok {
+		return counted.Conn
+	}
+	return c
 }
 
 func (c *conn) Close() error {
@@ -134,7 +142,8 @@ func (c *conn) work(busy bool) {
 	}
 }
 
-func (s *conns) note(of net.Conn, state http.ConnState) {
+// Note follows the state of a connection.
+func (s *Limit) Note(of net.Conn, state http.ConnState) {
 	c := connBelow(of)
 	if c == nil {
 		return
@@ -151,9 +160,9 @@ func (s *conns) note(of net.Conn, state http.ConnState) {
 	}
 }
 
-// closeUnasked closes all connections without a request, now and later. Otherwise, a shutdown of net/http would wait five seconds for
+// CloseUnasked closes all connections without a request, now and later. Otherwise, a shutdown of net/http would wait five seconds for
 // connections that have sent nothing, and for clients that do not read the end of TLS.
-func (s *conns) closeUnasked() {
+func (s *Limit) CloseUnasked() {
 	s.mu.Lock()
 	s.ending = true
 	unasked := slices.DeleteFunc(slices.Clone(s.idle), func(c *conn) bool { return c.asked })
@@ -165,7 +174,8 @@ func (s *conns) closeUnasked() {
 
 type connKey struct{}
 
-func withConn(ctx context.Context, c net.Conn) context.Context {
+// WithConn returns the context of a connection's requests.
+func WithConn(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, connBelow(c))
 }
 
@@ -183,35 +193,19 @@ func connOf(r *http.Request) *conn {
 	return c
 }
 
-// busy protects a request's connection from being closed for a new one, until the client has the whole response.
-func busy(r *http.Request) {
+// Busy protects a request's connection from being closed for a new one, until the client has the whole response.
+func Busy(r *http.Request) {
 	if c := connOf(r); c != nil { // nil with another listener, as in tests
 		c.work(true)
 	}
 }
 
-// receiving marks the connection as idle while the client sends the body, until done is called.
-func receiving(r *http.Request) (done func()) {
+// Receiving marks the connection as idle while the client sends the body, until done is called.
+func Receiving(r *http.Request) (done func()) {
 	c := connOf(r)
 	if c == nil {
 		return func() {}
 	}
 	c.work(false)
 	return func() { c.work(true) }
-}
-
-type addressKey struct{}
-
-func withAddress(ctx context.Context, c net.Conn) context.Context {
-	at, err := netip.ParseAddrPort(c.RemoteAddr().String())
-	if err != nil {
-		return ctx // for example a Unix socket
-	}
-	return context.WithValue(ctx, addressKey{}, at.Addr().Unmap())
-}
-
-// ClientAddress returns the IP address that a request came from, if there is one. Behind a proxy, it is the proxy's.
-func ClientAddress(ctx context.Context) (addr netip.Addr, ok bool) {
-	addr, ok = ctx.Value(addressKey{}).(netip.Addr)
-	return addr, ok
 }
