@@ -49,6 +49,6 @@ func writeProtection(line func(name, format string, args ...any), protected bool
 		line("unsigned", "%s", changeText(c))
 	}
 	if len(unsigned) > 0 {
-		line("", "NOT in force without your signature, so the mode is enforce. If you expected this, run `bizra hook sign`")
+		line("", "NOT in force without your signature. If you expected this, run `bizra hook sign`")
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -74,10 +75,12 @@ func runModelsToken(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	note(cmd, "token %s is for the agent %s in %s; it is shown only now", t.ID, t.Agent, t.Folder)
-	if err := gateway.Check(cmd.Context(), dir, config.Address()); err != nil {
+	if err := gateway.Check(cmd.Context(), dir, config.Address()); errors.Is(err, gateway.ErrPortTaken) {
+		return errors.Join(err, gateway.RevokeToken(g.Dir, t.ID))
+	} else if err != nil {
 		note(cmd, "%v", err)
 	}
+	note(cmd, "token %s is for the agent %s in %s; it is shown only now", t.ID, t.Agent, t.Folder)
 	url, keys := "http://"+config.Address(), "OPENAI_API_KEY=%[2]s ANTHROPIC_API_KEY=%[2]s"
 	if t.Passthrough != "" {
 		keys = "BIZRA_MODELS_TOKEN=%[2]s ANTHROPIC_CUSTOM_HEADERS='" + gateway.HeaderToken + ": %[2]s'"

@@ -101,7 +101,7 @@ func (g *gateway) try(x *exchange, t *models.Target) *failure {
 	}
 	ticket, d := g.governor.BeforeModel(x.r.Context(), call)
 	if ticket == nil {
-		return &failure{status: http.StatusForbidden, reason: d.Reason}
+		return &failure{status: http.StatusForbidden, reason: d.Reason, proof: d.Record}
 	}
 	var answer govern.ModelAnswer
 	defer func() { _ = g.governor.AfterModel(x.r.Context(), ticket, answer) }() // it writes its error to the log
@@ -109,7 +109,7 @@ func (g *gateway) try(x *exchange, t *models.Target) *failure {
 	f := g.send(x, t, out, request, &answer)
 	g.addReceipt(out.Context(), t, &answer)
 	if t.Backend.Peer != "" {
-		limitCounts(&answer, call.InputMax)
+		limitCounts(&answer, call.InputMax, call.OutputMax)
 	}
 	if f == nil {
 		for _, key := range keys { // an error in a stream may quote it

@@ -93,8 +93,15 @@ func TestForbiddenTargetLeadsToTheNext(t *testing.T) {
 				t.Errorf("%s: the record is %+v, want the backend b and the rule against a", path, r)
 			}
 		}
-		if text, header := h.expect(403, path, question("a/m", withSecret)); !strings.Contains(text, "secret") || header.Get("X-Should-Retry") != "false" {
+		text, header := h.expect(403, path, question("a/m", withSecret))
+		if !strings.Contains(text, "secret") || header.Get("X-Should-Retry") != "false" {
 			t.Errorf("%s: without another target, the client gets %s with %v", path, text, header)
+		}
+		for r, err := range h.governor.Records() {
+			if err != nil || r.ID != header.Get(HeaderProof) || r.Rule != "secret-leaves" {
+				t.Errorf("%s: the refusal has %v, want the id of the newest record, %+v (%v)", path, header, r, err)
+			}
+			break
 		}
 	}
 	if h.expect(200, pathChat, question("both", "")); a.count() != 1 {

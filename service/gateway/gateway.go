@@ -8,10 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -19,6 +17,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/service/gateway/dialect"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/models"
@@ -42,6 +41,11 @@ const (
 	bodiesBytesMax  = 256 << 20 // of all requests; further ones wait
 	headerWithin    = 10 * time.Second
 	uploadWithin    = time.Minute
+	writeWithin     = 2 * uploadWithin // for each part of an answer; a refusal leaves only after the rest of the request
+
+	// One token leaves a quarter to the others.
+	tokenRequestsMax = requestsMax * 3 / 4
+	tokenBytesMax    = bodiesBytesMax * 3 / 4
 )
 
 const pathCount = "/v1/messages/count_tokens"
@@ -51,13 +55,23 @@ type gateway struct {
 	registry *models.Registry
 	peers    *pool.Peers
 	sessions sessions
+	quota             // of all clients
+	quotas   sync.Map // of each token that was used, by its path
+}
+
+// quota limits the requests under way.
+type quota struct {
 	requests *semaphore.Weighted
 	bodies   *semaphore.Weighted // in bytes
 }
 
+func newQuota(requests, bytes int64) quota {
+	return quota{semaphore.NewWeighted(requests), semaphore.NewWeighted(bytes)}
+}
+
 func newGateway(g *govern.Governor) *gateway {
 	peers := &pool.Peers{}
-	return &gateway{governor: g, peers: peers, requests: semaphore.NewWeighted(requestsMax), bodies: semaphore.NewWeighted(bodiesBytesMax),
+	return &gateway{governor: g, peers: peers, quota: newQuota(requestsMax, bodiesBytesMax),
 		sessions: sessions{open: map[sessionKey]sessionUse{}, fellBack: map[[2]string]string{}},
 		registry: models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: peers.To})}
 }
@@ -68,10 +82,21 @@ type exchange struct {
 	r       *http.Request
 	api     dialect.API
 	token   *Token
+	quota   quota // of the token
 	session string
 	request *dialect.Request
 
 	reporting sync.WaitGroup // see [gateway.reportResults]
+}
+
+// timedWriter gives up on a client that does not read. Its answer would otherwise stay unrecorded, and keep its place for ever.
+type timedWriter struct{ http.ResponseWriter }
+
+func (w timedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w timedWriter) Write(p []byte) (int, error) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeWithin)) // the write fails too
+	return w.ResponseWriter.Write(p)
 }
 
 // refuse answers with an error in the format of the client's API.
@@ -92,7 +117,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if bearer := strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "); !strings.HasPrefix(presented, tokenPrefix) {
 		presented = bearer
 	}
-	x := &exchange{w: w, r: r, api: api, token: readToken(g.governor.Dir, digestOf(presented))}
+	x := &exchange{w: timedWriter{w}, r: r, api: api, token: readToken(g.governor.Dir, digestOf(presented))}
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadWithin)) // net/http clears it at the end of the body
 	if x.token == nil {
 		w.Header().Set("Connection", "close")
@@ -104,13 +129,17 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		x.refuse(http.StatusForbidden, "the gateway serves only programs that call it as 127.0.0.1 or localhost, and no web page")
 		return
 	}
-	switch {
-	case x.token == nil:
+	if x.token == nil {
 		x.refuse(http.StatusUnauthorized, "the token is missing or revoked: run `bizra models token AGENT`, and send its token as the API key or in the header %s", HeaderToken)
 		return
-	case !g.requests.TryAcquire(1):
-		w.Header().Set("Retry-After", "1")
-		x.refuse(http.StatusTooManyRequests, "the gateway serves at most %d requests at once", requestsMax)
+	}
+	own, _ := g.quotas.LoadOrStore(x.token.path, newQuota(tokenRequestsMax, tokenBytesMax))
+	x.quota, _ = own.(quota)
+	if !x.admit(x.quota) {
+		return
+	}
+	defer x.quota.requests.Release(1)
+	if !x.admit(g.quota) {
 		return
 	}
 	defer g.requests.Release(1)
@@ -130,22 +159,40 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// admit takes the place of a request in a quota, or refuses the request.
+func (x *exchange) admit(q quota) bool {
+	free := q.requests.TryAcquire(1)
+	if !free {
+		x.w.Header().Set("Retry-After", "1")
+		x.refuse(http.StatusTooManyRequests, "the gateway serves at most %d requests at once, and %d for one token", requestsMax, tokenRequestsMax)
+	}
+	return free
+}
+
 // receive reads the body of a request, and keeps its share of the memory until the answer is recorded.
 func (g *gateway) receive(x *exchange) {
-	size, share := x.r.ContentLength, int64(bodyBytesMax)
-	if size >= 0 && x.r.Header.Get("Content-Encoding") == "" {
-		share = min(size, share)
+	size, share := int64(0), int64(bodyBytesMax)
+	if x.r.ContentLength >= 0 && x.r.Header.Get("Content-Encoding") == "" {
+		size = min(x.r.ContentLength, share)
+		share = size
 	}
-	if g.bodies.Acquire(x.r.Context(), share) != nil {
+	err := x.quota.bodies.Acquire(x.r.Context(), share)
+	if err == nil {
+		if err = g.bodies.Acquire(x.r.Context(), share); err != nil {
+			x.quota.bodies.Release(share)
+		}
+	}
+	if err != nil {
 		x.refuse(http.StatusServiceUnavailable, "the gateway is stopping")
 		return
 	}
+	release := func(n int64) { g.bodies.Release(n); x.quota.bodies.Release(n) }
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(uploadWithin)) // the wait for memory does not count
-	body, err := readBody(x.r.Header, x.r.Body, min(max(size, 0), share))
+	body, err := readBody(x.r.Header, x.r.Body, size)
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Time{})
 	used := min(int64(len(body)), share)
-	g.bodies.Release(share - used)
-	defer g.bodies.Release(used)
+	release(share - used)
+	defer release(used)
 	if err == nil {
 		x.request, err = dialect.Read(x.api, body)
 	}
@@ -158,6 +205,7 @@ func (g *gateway) receive(x *exchange) {
 	case err != nil:
 		x.refuse(http.StatusBadRequest, "%v", err)
 	default:
+		connlimit.Busy(x.r) // only now, so that no stranger and no unfinished request keeps a connection from others
 		g.route(x)
 	}
 }
@@ -200,22 +248,14 @@ func decode(h http.Header, body io.Reader) (io.ReadCloser, error) {
 
 // listModels answers with the names that a client can ask for, in a form that both OpenAI's and Anthropic's clients read.
 func (g *gateway) listModels(x *exchange) {
-	l, err := g.registry.List(x.r.Context())
+	names, err := g.registry.Names(x.r.Context())
 	if err != nil {
 		x.refuse(http.StatusServiceUnavailable, "%v", err)
 		return
 	}
-	names, list := slices.Collect(maps.Keys(l.Aliases)), []map[string]any{}
-	for _, b := range l.Backends {
-		for _, m := range b.Models {
-			names = append(names, m.Model)
-		}
-	}
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		if !strings.HasSuffix(name, "*") {
-			list = append(list, map[string]any{"id": name, "object": "model", "type": "model", "display_name": name, "owned_by": "bizra", "created": 0, "created_at": time.Unix(0, 0).UTC()})
-		}
+	list := []map[string]any{}
+	for _, name := range names {
+		list = append(list, map[string]any{"id": name, "object": "model", "type": "model", "display_name": name, "owned_by": "bizra", "created": 0, "created_at": time.Unix(0, 0).UTC()})
 	}
 	x.w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(x.w).Encode(map[string]any{"object": "list", "data": list, "has_more": false}) // the client may be gone

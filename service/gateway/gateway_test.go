@@ -67,8 +67,8 @@ func TestGatewayRefusesStrangersAndUnknownPaths(t *testing.T) {
 	h.expect(200, pathChat, q, "Host", "localhost:8430")
 	h.expect(200, pathChat, q, "Authorization", "", "X-Api-Key", h.secret)
 	h.expect(200, pathChat, q, "Authorization", "Bearer other", HeaderToken, h.secret)
-	if text, _ := h.expect(200, "/v1/models?limit=9", ""); !strings.Contains(text, `"id":"fast"`) || !strings.Contains(text, `"id":"m"`) {
-		t.Errorf("the models are %s, want the alias and the model", text)
+	if text, _ := h.expect(200, "/v1/models?limit=9", ""); !strings.Contains(text, `"id":"fast"`) || !strings.Contains(text, `"id":"m"`) || !strings.Contains(text, `"id":"b/m"`) {
+		t.Errorf("the models are %s, want the alias and the names of the model", text)
 	}
 }
 

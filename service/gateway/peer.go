@@ -54,11 +54,11 @@ func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *govern.Mo
 }
 
 // limitCounts lowers a peer's counts to what is possible, or one answer could use up the budget of the day. A token has at least one byte,
-// and a peer adds nothing to a prompt but its template.
-func limitCounts(a *govern.ModelAnswer, inputMax int64) {
+// a peer adds nothing to a prompt but its template, and it keeps to the request's limit of output.
+func limitCounts(a *govern.ModelAnswer, inputMax, outputMax int64) {
 	const templateTokensMax = 2048
 	inputMax += templateTokensMax
-	if outputMax := int64(len(a.Body)); a.InputTokens+a.CachedTokens > inputMax || a.OutputTokens > outputMax {
+	if outputMax = min(outputMax, int64(len(a.Body))); a.InputTokens+a.CachedTokens > inputMax || a.OutputTokens > outputMax {
 		a.InputTokens, a.OutputTokens, a.Estimated = min(a.InputTokens, inputMax), min(a.OutputTokens, outputMax), true
 		a.CachedTokens = min(a.CachedTokens, inputMax-a.InputTokens)
 	}

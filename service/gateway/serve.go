@@ -18,8 +18,7 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/netutil"
-
+	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/service/govern"
@@ -81,10 +80,12 @@ func (g *gateway) address() string {
 // serve serves a listener until stop is called, which interrupts the answers and waits until they are recorded.
 func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (stop func()) {
 	ctx, interrupt := context.WithCancel(ctx)
+	conns := connlimit.New(connectionsMax, func() {})
 	s := &http.Server{Handler: g, ReadHeaderTimeout: headerWithin, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: headerBytesMax,
+		ConnState: conns.Note, ConnContext: connlimit.WithConn,
 		BaseContext: func(net.Listener) context.Context { return ctx }, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn)}
 	var serving sync.WaitGroup
-	serving.Go(func() { _ = s.Serve(netutil.LimitListener(l, connectionsMax)) }) // it ends only when the server is closed
+	serving.Go(func() { _ = s.Serve(conns.Listen(l)) }) // it ends only when the server is closed
 	return func() {
 		interrupt()
 		ctx := context.WithoutCancel(ctx)
@@ -96,6 +97,9 @@ func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (
 		g.requests.Release(requestsMax)
 	}
 }
+
+// ErrPortTaken means that another program listens on the gateway's port. It would get the clients' tokens, credentials and prompts.
+var ErrPortTaken = errors.New("stop the program that uses the port")
 
 // Check returns nil if the gateway of a home listens at an address, and otherwise what to do. It waits for a service that has yet to notice
 // a new token or port. The service itself must not call it; see [userdir.Dir.Process].
@@ -114,7 +118,7 @@ func awaitState(ctx context.Context, dir userdir.Dir, address string, service fu
 		if problem, ok := strings.CutPrefix(string(state), address+" "); ok && problem == "" {
 			return nil
 		} else if ok {
-			return fmt.Errorf("the gateway is closed (%s): stop the program that uses the port, or set another `port` in %s/%s", problem, dir, govern.FileModels)
+			return fmt.Errorf("the gateway is closed (%s): %w, or set another `port` in %s/%s", problem, ErrPortTaken, dir, govern.FileModels)
 		}
 	}
 	return errors.New("the gateway is closed, because the service does not run or is too old: run `bizra up`")

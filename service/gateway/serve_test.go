@@ -72,43 +72,122 @@ func (p pipes) dial(context.Context, string, string) (net.Conn, error) {
 	return client, nil
 }
 
-// slowModel answers after an hour.
-type slowModel struct{}
+// slowModel answers with its text after an hour.
+type slowModel string
 
-func (slowModel) RoundTrip(r *http.Request) (*http.Response, error) {
+func (m slowModel) RoundTrip(r *http.Request) (*http.Response, error) {
 	select {
 	case <-time.After(time.Hour):
-		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(chatAnswer))}, nil
+		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(strings.NewReader(string(m)))}, nil
 	case <-r.Context().Done():
 		return nil, r.Context().Err()
 	}
 }
 
+// inVirtualTime returns a gateway whose only backend is a peer. The caller must stop it.
+func inVirtualTime(t *testing.T, peer slowModel) (*harness, pipes) {
+	t.Helper()
+	g, l := newHome(t, "backends: {far: {tier: pool, peer: /p2p/far, models: {m: {}}}}"), pipes{conns: make(chan net.Conn)}
+	h := &harness{gateway: newGateway(g), t: t, url: "http://localhost", client: &http.Client{Transport: &http.Transport{DialContext: l.dial, DisableKeepAlives: true}}}
+	h.registry = models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: func(string) http.RoundTripper { return peer }})
+	h.secret, h.stop = h.newToken(""), h.serve(t.Context(), l, slog.New(slog.DiscardHandler))
+	t.Cleanup(func() { <-time.After(time.Second) }) // net/http waits before it closes a connection with unread bytes
+	return h, l
+}
+
+// send opens a connection, and sends a text on it. The gateway has done all that it can when send returns.
+func (p pipes) send(t *testing.T, format string, args ...any) net.Conn {
+	t.Helper()
+	c, _ := p.dial(t.Context(), "", "")
+	t.Cleanup(func() { _ = c.Close() })
+	fmt.Fprintf(c, format, args...)
+	synctest.Wait()
+	return c
+}
+
+const unfinished = "POST " + pathChat + " HTTP/1.1\r\nHost: localhost\r\nX-Api-Key: %s\r\nContent-Length: %d\r\n\r\n"
+
 func TestGatewayWaitsForABackendButNotForAClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g, l := newHome(t, "backends: {far: {tier: pool, peer: /p2p/far, models: {m: {}}}}"), pipes{conns: make(chan net.Conn)}
-		h := &harness{gateway: newGateway(g), t: t, url: "http://localhost", client: &http.Client{Transport: &http.Transport{DialContext: l.dial, DisableKeepAlives: true}}}
-		h.registry = models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: func(string) http.RoundTripper { return slowModel{} }})
-		defer h.serve(t.Context(), l, slog.New(slog.DiscardHandler))()
-		h.secret = h.newToken("")
+		h, l := inVirtualTime(t, chatAnswer)
+		defer h.stop()
 		if text, _ := h.expect(200, pathChat, question("m", "")); text != chatAnswer {
 			t.Errorf("after an hour, the client got %s", text)
 		}
 
-		c, _ := l.dial(t.Context(), "", "")
-		began := time.Now()
-		fmt.Fprintf(c, "POST %s HTTP/1.1\r\nHost: localhost\r\nX-Api-Key: %s\r\nContent-Length: 9\r\n\r\n{", pathChat, h.secret)
+		began, c := time.Now(), l.send(t, unfinished+"{", h.secret, 9)
 		if text, _ := io.ReadAll(c); !strings.Contains(string(text), "read the request") || time.Since(began) > 2*uploadWithin+time.Second {
 			t.Errorf("a client that stops sending got %q after %v", text, time.Since(began))
 		}
+	})
+}
 
-		for range connectionsMax {
-			c, _ = l.dial(t.Context(), "", "")
-			defer c.Close() //nolint:gocritic // it stays open until the test ends
+func TestAClientThatDoesNotReadIsRecordedAndDropped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, l := inVirtualTime(t, slowModel(chatAnswer+strings.Repeat(" ", 1<<16)))
+		defer h.stop()
+		l.send(t, unfinished+"%s", h.secret, len(question("m", "")), question("m", ""))
+		<-time.After(time.Hour + writeWithin + time.Second)
+		if r := h.recorded(""); !r.Answer.Interrupted {
+			t.Errorf("the record has %+v, want an interrupted answer", r.Answer)
 		}
-		began = time.Now()
-		if h.expect(200, "/v1/messages", question("m", "")); time.Since(began) < time.Hour+headerWithin {
-			t.Errorf("with %d silent connections, one more was served at once", connectionsMax)
+	})
+}
+
+func TestStrangersCannotKeepAClientOut(t *testing.T) {
+	for name, text := range map[string]string{
+		"half a header":   "POST / HT",
+		"no body":         fmt.Sprintf(unfinished, "guess", 1),
+		"net/http's path": "OPTIONS * HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			h, l := inVirtualTime(t, chatAnswer)
+			defer h.stop()
+			began := time.Now()
+			waiting := l.send(t, unfinished+"%s", h.secret, len(question("m", "")), question("m", ""))
+			oldest := l.send(t, "%s", text)
+			for range connectionsMax - 2 {
+				l.send(t, "%s", text)
+			}
+			if h.expect(200, "/v1/models", ""); time.Since(began) > 0 {
+				t.Errorf("%s: a client waited for %v", name, time.Since(began))
+			}
+			if _, _ = io.ReadAll(oldest); time.Since(began) > 0 {
+				t.Errorf("%s: the gateway kept more than %d connections", name, connectionsMax)
+			}
+			if _, err := waiting.Read(make([]byte, 1)); err != nil {
+				t.Errorf("%s: a client that waited for its model got %v", name, err)
+			}
+		})
+	}
+}
+
+func TestOneTokenLeavesRoomForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, l := inVirtualTime(t, chatAnswer)
+		defer h.stop()
+		other, began := "Bearer "+h.newToken(""), time.Now()
+		for range tokenRequestsMax - 1 {
+			l.send(t, unfinished, h.secret, bodyBytesMax)
+		}
+		h.expect(200, "/v1/models", "")
+		l.send(t, unfinished, h.secret, bodyBytesMax)
+		h.expect(429, "/v1/models", "")
+		if h.expect(404, pathChat, question("unknown", ""), "Authorization", other); time.Since(began) > 0 {
+			t.Errorf("another token waited %v until its request was read", time.Since(began))
+		}
+	})
+}
+
+func TestAPeerCannotUseUpABudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, _ := inVirtualTime(t, slowModel(`{"usage":{"prompt_tokens":9,"completion_tokens":99999}}`+strings.Repeat(" ", 99999)))
+		defer h.stop()
+		for limit, want := range map[string]int64{`"max_tokens":20,`: 20, "": 4096} {
+			_, header := h.expect(200, pathChat, question("m", limit))
+			if a := h.recorded(header.Get(HeaderProof)).Answer; a.OutputTokens != want || !a.Estimated {
+				t.Errorf("the record has %+v, want an estimate of %d tokens", a, want)
+			}
 		}
 	})
 }

@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/service/gateway/dialect"
@@ -28,17 +29,25 @@ func (g *gateway) reportResults(x *exchange) {
 	})
 }
 
+// argumentsBytesMax limits the arguments of all calls in an answer. No model writes that much, and judging takes many times their size in memory.
+const argumentsBytesMax = 2 << 20
+
 // judge returns the judge of an answer's tool calls. It cannot ask a person, so such a call is denied until it has a signed approval.
 func (g *gateway) judge(x *exchange) dialect.Judge {
 	return func(calls []dialect.ToolCall) []string {
-		x.reporting.Wait() // a new call may have the id of an earlier one
-		denials := make([]string, len(calls))
+		x.reporting.Wait()                          // a new call may have the id of an earlier one
+		ctx := context.WithoutCancel(x.r.Context()) // a client that hangs up must not keep a call out of the record
+		denials, size := make([]string, len(calls)), 0
 		for i, made := range calls {
+			if size += len(made.Arguments); size > argumentsBytesMax {
+				denials[i] = fmt.Sprintf("The calls of one answer may have %d MiB of arguments. Make smaller calls.", argumentsBytesMax>>20)
+				continue
+			}
 			c := x.toolCall(made.ID)
 			input, err := govern.ParseInput(made.Arguments)
 			if c.Tool, c.Input = made.Name, input; err != nil {
 				denials[i] = "bizra cannot read the arguments of this call: " + err.Error()
-			} else if d := g.governor.Before(x.r.Context(), &c); d.Verdict != effect.Allow {
+			} else if d := g.governor.Before(ctx, &c); d.Verdict != effect.Allow {
 				denials[i] = cmp.Or(d.Reason, "bizra denies this call.")
 			}
 		}

@@ -83,6 +83,8 @@ type Decision struct {
 	Effects []effect.Effect // as the proof has them
 	// Approval is the id for `bizra approve`, if the call is denied until a person approves it. The agent then repeats the call.
 	Approval string
+	// Record is the id of a denied model call in the log, or "" if it is not recorded.
+	Record string
 	// SkipQuestion is set with Allow if the user wants the agent to skip its own question; see [PassAllow].
 	SkipQuestion bool
 }

@@ -89,7 +89,7 @@ type ModelTicket struct {
 }
 
 // BeforeModel decides whether a request may go to a backend. The verdict is Allow, with a ticket that the caller must pass to
-// [Governor.AfterModel] exactly once, or Deny without one. A denial is on disk when BeforeModel returns.
+// [Governor.AfterModel] exactly once, or Deny without one. A denial is on disk when BeforeModel returns, even if the context has ended.
 func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket, Decision) {
 	began := time.Now()
 	c, err := m.asCall()
@@ -99,7 +99,10 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 	if g, err = g.snapshot(); err != nil {
 		return nil, unrecorded(err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, recordWithin)
+	if err := g.RoomFor(m.Agent); err != nil && g.Config.Mode != Observe {
+		return nil, unrecorded(err)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordWithin)
 	defer cancel()
 	judge, _ := g.liveJudge() // `bizra status` reports the error
 	j := judge.judgeModel(m)
@@ -134,6 +137,8 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 	if err == nil {
 		if err = g.putDenial(ctx, c, t.note, t.note.denied(&j), denial{ToolModel, j.Rule, words.Clip(j.Message, 400)}, itemDenied); err != nil {
 			g.log(&LogLine{ID: r.ID, Error: words.Clip(err.Error(), errorMax)})
+		} else {
+			d.Record = r.ID
 		}
 		_ = g.submitNow(ctx) // `bizra status` shows waiting items
 	}

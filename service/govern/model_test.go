@@ -94,6 +94,16 @@ func TestModelCallsThatCannotBeRecorded(t *testing.T) {
 	}
 }
 
+func TestRefusedRequestsToModelsLeaveRoomForOthers(t *testing.T) {
+	h := offline(t)
+	fill(t, h, OutboxItemsMax/2)
+	succeed(t, h.outbox.look(func(b *backlog) { b.Pauses = map[string]pause{h.AgentID("a"): {Problem: "not registered"}} }))
+	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Reason, "not registered") {
+		t.Errorf("an agent whose records the region refuses gets %+v, want a denial", d)
+	}
+	ticketFor(t, h, callWithin("s", 1, 1))
+}
+
 func TestPriceCost(t *testing.T) {
 	for want, got := range map[int64]int64{
 		15450: promptTo("", "").Price.Cost(5000, 1000, 10), 30: (&Price{Input: 3}).Cost(0, 10, 0), 0: (*Price)(nil).Cost(1, 1, 1),

@@ -172,6 +172,8 @@ func (g *Governor) withinLimits(ctx context.Context, c *Call, t *ModelTicket, r 
 	}
 	if r.Micros = time.Since(t.began).Microseconds(); err != nil {
 		r.Error = words.Clip(err.Error(), errorMax)
+	} else {
+		d.Record = r.ID
 	}
 	g.log(r)
 	_ = g.submitNow(ctx) // `bizra status` shows waiting items

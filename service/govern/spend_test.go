@@ -53,8 +53,8 @@ func useTokens(t *testing.T, h *Governor, session string, n int64) {
 func wantOverLimit(t *testing.T, h *Governor, m *ModelCall, says ...string) {
 	t.Helper()
 	ticket, d := h.BeforeModel(t.Context(), m)
-	if ticket != nil || d.Verdict != effect.Deny || slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(d.Reason, s) }) {
-		t.Fatalf("a request for %d + %d tokens gets %+v, want a refusal that says %q", m.InputMax, m.OutputMax, d, says)
+	if ticket != nil || d.Verdict != effect.Deny || d.Record == "" || slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(d.Reason, s) }) {
+		t.Fatalf("a request for %d + %d tokens gets %+v, want a recorded refusal that says %q", m.InputMax, m.OutputMax, d, says)
 	}
 }
 

@@ -185,6 +185,43 @@ func TestModelOfABackendThatIsDownStaysOutOfThePool(t *testing.T) {
 	}
 }
 
+func TestNoNameTakesAPromptToAFartherTier(t *testing.T) {
+	n, dir := newNetwork(), t.TempDir()
+	file := strings.NewReplacer("gpt-*", `"*"`, `11434/v1"`, `11434/v1", models: {"*": {}}`).Replace(everyTier)
+	n.set("gpu:8000", map[string]string{"/v1/models": `{"data":[{"id":"llama/typo"},{"id":"ollama"}]}`})
+	r := registryOf(t, dir, file, n)
+	for name, want := range map[string]string{
+		"llama/typo": "true unknown", "ollama": "true unknown", "ollama/COPY": "true unknown", "ollama/big:CLOUD": "true unknown",
+		"ollama/new:cloud": "pool ollama/new:cloud", "other/typo": "pool openai/other/typo",
+	} {
+		if got := routed(t.Context(), r, "chat", name); !strings.HasPrefix(got, want) {
+			t.Errorf("%s goes to %s, want %s", name, got, want)
+		}
+	}
+	n.set(ollamaHost, map[string]string{"/v1/models": "wrong key"})
+	if got := routed(t.Context(), registryOf(t, dir, file, n), "chat", "ollama/copy"); got != "pool ollama/copy:latest" {
+		t.Errorf("while Ollama lists no models, one of its cloud goes to %s", got)
+	}
+}
+
+func TestNamesAreThoseThatRoute(t *testing.T) {
+	n := newNetwork()
+	n.set(ollamaHost, nil)
+	r := registryOf(t, t.TempDir(), strings.Replace(everyTier, "gpt-*", "gpt-5", 1), n)
+	all, err := r.Names(t.Context())
+	if want := "fast gpt-5 llama llama/smol.gguf openai/gpt-5 org/large qwen smol.gguf team/org/large team/qwen"; err != nil || strings.Join(all, " ") != want {
+		t.Errorf("the names are %v (%v), want %s", all, err, want)
+	}
+	for _, name := range all {
+		if _, err := r.Route(t.Context(), "", name); err != nil {
+			t.Error(err)
+		}
+	}
+	if asked := fmt.Sprint(n.requests()); strings.Contains(asked, "example") {
+		t.Errorf("the pool was asked: %s", asked)
+	}
+}
+
 func TestAliasSaysWhyItSkipsAChoice(t *testing.T) {
 	n := newNetwork()
 	n.set("gpu:8000", nil)

@@ -148,8 +148,10 @@ func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool)
 	if _, ok := c.Aliases[name]; ok {
 		return r.alias(ctx, c, name, anew)
 	}
+	farthest := Backend{Tier: Pool}
 	if backend, model, _ := strings.Cut(name, "/"); c.Backends[backend].Tier != "" {
-		if add(c.backend(backend), model, "the request names the backend"); len(targets) > 0 {
+		farthest = c.backend(backend) // if it lacks the model or is down, a pattern of a farther tier must not get its prompts
+		if add(farthest, model, "the request names the backend"); len(targets) > 0 {
 			return targets, nil
 		}
 	}
@@ -161,7 +163,7 @@ func (r *Registry) route(ctx context.Context, c *Config, name string, anew bool)
 	}
 	// A cloud model of Ollama is farther than its backend.
 	return slices.DeleteFunc(slices.Clone(targets), func(t Target) bool {
-		return slices.ContainsFunc(targets, func(other Target) bool { return byTier(other.Backend, t.Backend) < 0 })
+		return byTier(t.Backend, farthest) > 0 || slices.ContainsFunc(targets, func(other Target) bool { return byTier(other.Backend, t.Backend) < 0 })
 	}), nil
 }
 
@@ -222,6 +224,25 @@ func names(b Backend, s *survey) []string {
 	return slices.Compact(all)
 }
 
+// Names returns the sorted names that a request can have, except those that only a pattern matches. It asks no backend of the pool.
+func (r *Registry) Names(ctx context.Context) ([]string, error) {
+	c, err := r.opts.Config()
+	if err != nil {
+		return nil, err
+	}
+	all := slices.Collect(maps.Keys(c.Aliases))
+	for _, b := range c.sorted() {
+		s := r.served(ctx, b, true)
+		for _, model := range append(names(b, s), "") {
+			if _, ok := r.target(b, s, model); ok {
+				all = append(all, cmp.Or(model, b.Name), strings.TrimSuffix(b.Name+"/"+model, "/"))
+			}
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all), nil
+}
+
 // target combines what the file and the backend say about a model. "" is the backend's only model.
 func (r *Registry) target(b Backend, s *survey, model string) (Target, bool) {
 	if model == "" {
@@ -239,12 +260,12 @@ func (r *Registry) target(b Backend, s *survey, model string) (Target, bool) {
 		model += ":latest"
 	}
 	found, served := s.models[model]
-	// llama.cpp answers to any name, so only its own list says which model answers.
-	if !served && (!declared || s.kind == llamaCpp) {
-		return Target{}, false
-	}
 	if found.remote || b.Tier != Pool && (strings.HasSuffix(model, ":cloud") || strings.HasSuffix(model, "-cloud")) {
 		b.Tier = Pool
+	}
+	// llama.cpp answers to any name, and Ollama to other spellings of a cloud model. So only their own lists say which model answers, and where.
+	if !served && (!declared || s.kind == llamaCpp || s.kind == ollama && b.Tier != Pool) {
+		return Target{}, false
 	}
 	t := Target{Backend: b, Model: model, Context: cmp.Or(found.context, m.Context), Cuts: s.kind == ollama && b.Tier != Pool, Transport: r.transportTo(b)}
 	if t.Closes = s.kind == llamaCpp; t.Cuts {

@@ -33,6 +33,9 @@ const (
 	ollamaContextMin = 4096 // Ollama's smallest default; it reports the real size only while a model is loaded
 )
 
+// remoteMark marks a cloud model in the cache, so that the model stays in the pool while its backend is down. Valid names are ASCII.
+const remoteMark = "↑"
+
 // survey is what a backend said about itself. It does not change.
 type survey struct {
 	kind   string
@@ -146,10 +149,17 @@ func (r *Registry) ask(ctx context.Context, b Backend) *survey {
 		s.kind, s.models = "", map[string]servedModel{}
 		before, _ := r.cache.get(b.URL)
 		for name := range strings.FieldsSeq(before) {
-			s.models[name] = servedModel{}
+			name, remote := strings.CutSuffix(name, remoteMark)
+			s.models[name] = servedModel{remote: remote}
 		}
 	} else if b.Tier != Pool {
-		r.cache.put(b.URL, strings.Join(slices.Sorted(maps.Keys(s.models)), " "))
+		listed := slices.Sorted(maps.Keys(s.models))
+		for i, name := range listed {
+			if s.models[name].remote {
+				listed[i] += remoteMark
+			}
+		}
+		r.cache.put(b.URL, strings.Join(listed, " "))
 	}
 	return s
 }

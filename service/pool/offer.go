@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -24,7 +23,8 @@ type Offer struct {
 	TokensMax int64         // of one answer
 	Timeout   time.Duration // for one answer; at most [TimeMax]
 
-	llama *receipt.Server // nil if the backend is not llama.cpp
+	llama  *receipt.Server // nil if the backend is not llama.cpp
+	caches bool            // llama.cpp reuses earlier prompts unless a request forbids that
 }
 
 // NewOffer finds a model among the backends of this machine or its team. It hashes the weights, which can take a while.
@@ -40,7 +40,9 @@ func NewOffer(ctx context.Context, backends *models.Registry, model string) (*Of
 		return nil, fmt.Errorf("%s is on backend %s, which is not yours to share: name a model of the tier edge or local", model, b.Name)
 	}
 	if backends.Check(ctx, o.Backend).Kind == "llama.cpp" {
-		o.llama, err = receipt.Open(ctx, &http.Client{Transport: o}, o.Backend.URL, o.Weights)
+		if o.llama, err = receipt.Open(ctx, &http.Client{Transport: o}, o.Backend.URL, o.Weights); err == nil {
+			o.caches, err = o.llama.Caches(ctx)
+		}
 	}
 	return o, err
 }
@@ -88,7 +90,7 @@ func allowedMembers(api dialect.API) []string {
 // prepare returns what the backend gets for the request in a receipt, or refuses that request.
 func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *reply) {
 	var members map[string]json.RawMessage
-	var all any
+	var all map[string]any
 	body := []byte(signed.Request)
 	r, err := dialect.Read(api, body)
 	if err == nil {
@@ -106,7 +108,7 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	switch {
 	case r.Model != o.Model:
 		return nil, refuse(http.StatusNotFound, "this provider shares only the model %q", o.Model)
-	case r.NamesURLOrFile() || refersOutside(all):
+	case r.NamesURLOrFile() || hasText(all, refersOutside):
 		return nil, refuse(http.StatusBadRequest, "a request to a shared model may not name a URL or a file: send the content itself")
 	case r.Pinned:
 		return nil, refuse(http.StatusBadRequest, "a shared model cannot continue what a backend has stored or signed: start a new conversation")
@@ -116,12 +118,19 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 		return nil, refuse(http.StatusBadRequest, "a shared model reports at most %d log-probabilities for a token: lower %q", candidatesMax, "top_logprobs")
 	case !callersTools(members["tools"]):
 		return nil, refuse(http.StatusBadRequest, "a shared model runs no tools at the provider: declare only functions")
+	case hasText([]any{all["tools"], all["response_format"], all["text"], all["output_config"]}, isPattern):
+		return nil, refuse(http.StatusBadRequest, "a shared model accepts no regular expression in a schema: remove each %q", "pattern")
+	case o.caches && api == dialect.Messages: // in this API, llama.cpp ignores cache_prompt
+		return nil, refuse(http.StatusBadRequest, "the provider's llama.cpp needs --no-cache-prompt to serve the API Messages: use Chat Completions or Responses")
 	}
 	if body, err = o.llama.Prepare(signed); err == nil {
 		r, err = dialect.Read(api, body)
 	}
 	if err != nil {
 		return nil, refuse(http.StatusBadRequest, "%.200v", err)
+	}
+	if o.llama != nil { // by the count of cached tokens, a caller could guess another's prompt token by token
+		r = r.WithMember("cache_prompt", false)
 	}
 	return r.WithMaxTokens(o.TokensMax).Body, nil
 }
@@ -134,14 +143,23 @@ func fewCandidates(count []byte) bool {
 	return err == nil && n <= candidatesMax || slices.Contains([]string{"", "null", "true", "false"}, string(count))
 }
 
-// refersOutside reports whether a JSON Schema in v refers to another document, which some backends would fetch.
-func refersOutside(v any) bool {
+// refersOutside reports whether a member of a JSON Schema refers to another document, which some backends would fetch.
+func refersOutside(name, text string) bool { return name == "$ref" && !strings.HasPrefix(text, "#") }
+
+// isPattern reports whether a member of a JSON Schema is a regular expression. Some crash llama.cpp, such as ^*$.
+func isPattern(name, _ string) bool { return name == "pattern" }
+
+// hasText reports whether an object in v has a member that is a text and matches.
+func hasText(v any, matches func(name, text string) bool) bool {
 	switch v := v.(type) {
 	case []any:
-		return slices.ContainsFunc(v, refersOutside)
+		return slices.ContainsFunc(v, func(item any) bool { return hasText(item, matches) })
 	case map[string]any:
-		to, isText := v["$ref"].(string)
-		return isText && !strings.HasPrefix(to, "#") || slices.ContainsFunc(slices.Collect(maps.Values(v)), refersOutside)
+		for name, member := range v {
+			if text, is := member.(string); is && matches(name, text) || hasText(member, matches) {
+				return true
+			}
+		}
 	}
 	return false
 }

@@ -2,6 +2,9 @@ package pool
 
 import (
 	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -34,6 +37,11 @@ func TestRequestsThatAProviderRefuses(t *testing.T) {
 		{dialect.Chat, `{"model":"m","response_format":{"json_schema":{"schema":{"anyOf":[{"$ref":"file:///etc/passwd"}]}}}}`, "URL or a file"},
 		{dialect.Messages, `{"model":"m","tools":[{"input_schema":{"\u0024ref":"http://169.254.169.254/"}}]}`, "URL or a file"},
 		{dialect.Messages, `{"model":"m","tools":[{"input_schema":{"$ref":"#/$defs/a"}}]}`, ""},
+		{dialect.Chat, `{"model":"m","response_format":{"json_schema":{"schema":{"pattern":"^*$"}}}}`, "regular expression"},
+		{dialect.Responses, `{"model":"m","text":{"format":{"schema":{"items":[{"pattern":"^*$"}]}}}}`, "regular expression"},
+		{dialect.Messages, `{"model":"m","tools":[{"input_schema":{"pattern":"^*$"}}]}`, "regular expression"},
+		{dialect.Messages, `{"model":"m","tools":[{"input_schema":{"properties":{"pattern":{}}}}],"messages":[{"content":[{"input":{"pattern":"a*"}}]}]}`, ""},
+		{dialect.Chat, `{"model":"m","cache_prompt":true}`, `"cache_prompt"`},
 		{dialect.Chat, `{"model":"m","logprobs":true,"top_logprobs":20}`, ""},
 		{dialect.Chat, `{"model":"m","logprobs":true,"top_logprobs":21}`, "at most 20"},
 		{dialect.Chat, `{"model":"m","logprobs":true,"top_logprobs":-1}`, "at most 20"},
@@ -55,6 +63,32 @@ func TestRequestsThatAProviderRefuses(t *testing.T) {
 		_, refusal := prepared(c.api, c.body)
 		if (refusal == nil) != (c.want == "") || refusal != nil && !strings.Contains(refusal.Refusal, c.want) {
 			t.Errorf("%s is refused with %+v, want %q", c.body, refusal, c.want)
+		}
+	}
+}
+
+// llamaCpp stands in for a server that reports a number of cached tokens.
+type llamaCpp int
+
+func (cached llamaCpp) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	fmt.Fprintf(w, `{"data":[{"id":"m","owned_by":"llamacpp"}],"timings":{"cache_n":%d},"completion_probabilities":[{"top_logprobs":[{}%s]}]}`,
+		cached, strings.Repeat(",{}", 9))
+}
+
+func TestCallersShareNoPromptCache(t *testing.T) {
+	for _, cached := range []llamaCpp{0, 3} {
+		s := httptest.NewServer(cached)
+		t.Cleanup(s.Close)
+		config := &models.Config{Backends: map[string]models.Backend{"llama": {Tier: models.Edge, URL: s.URL}}}
+		o, err := NewOffer(t.Context(), models.New(models.Options{Dir: t.TempDir(), Config: func() (*models.Config, error) { return config, nil }}), "m")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, api := range []dialect.API{dialect.Chat, dialect.Responses, dialect.Messages} {
+			sent, refusal := o.prepare(api, &receipt.Receipt{Path: api.Path(), Request: `{"model":"m"}`})
+			if refused := api == dialect.Messages && cached > 0; (refusal != nil) != refused || !refused && !strings.Contains(string(sent), `"cache_prompt":false`) {
+				t.Errorf("%s, %d cached tokens: the backend gets %s, and the refusal is %+v", api, cached, sent, refusal)
+			}
 		}
 	}
 }

@@ -86,6 +86,20 @@ func (u *user) usePeer(printed string) (ask func(prompt string) *http.Response) 
 	}
 }
 
+func TestNoTokenForAPortThatAnotherProgramHas(t *testing.T) {
+	t.Parallel()
+	u, other := newUser(t), httptest.NewServer(nil)
+	defer other.Close()
+	u.up()
+	u.writeBackends("port: " + other.URL[strings.LastIndex(other.URL, ":")+1:])
+	if stdout, stderr, code := u.run("models", "token", "planner"); code != 1 || stdout != "" || !strings.Contains(stderr, "uses the port") {
+		t.Errorf("bizra models token exits with %d, and prints %q and %q; want no variables that lead to that program", code, stdout, stderr)
+	}
+	if list := u.must("models", "token", "list"); strings.Contains(list, "planner") {
+		t.Errorf("the token stays:\n%s", list)
+	}
+}
+
 // TestPoolOfPeers lets one laptop use the model of another, by following what the commands and the refusals say.
 func TestPoolOfPeers(t *testing.T) {
 	t.Parallel()

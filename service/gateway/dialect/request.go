@@ -195,8 +195,9 @@ func (r *Request) WithMaxTokens(n int64) *Request {
 			r = r.WithMember(name, each)
 		}
 	}
-	if name := map[API]string{Chat: "max_tokens", Messages: "max_tokens", Responses: "max_output_tokens"}[r.API]; r.MaxTokens == 0 && name != "" {
-		return r.WithMember(name, each)
+	// A backend may ignore the other names.
+	if name := map[API]string{Chat: "max_tokens", Messages: "max_tokens", Responses: "max_output_tokens"}[r.API]; name != "" && !r.doc.get(name).present() {
+		return r.WithMember(name, cmp.Or(r.MaxTokens/r.Choices, each))
 	}
 	return r
 }

@@ -66,6 +66,18 @@ func Open(ctx context.Context, client *http.Client, url, weights string) (*Serve
 	return s, nil
 }
 
+// Caches reports whether the server reuses an earlier prompt by default. It does unless it runs with --no-cache-prompt.
+func (s *Server) Caches(ctx context.Context) (bool, error) {
+	var reply struct {
+		Timings struct {
+			Cached int `json:"cache_n"`
+		}
+	}
+	request := map[string]any{"prompt": []int32{300, 301, 302, 303}, "n_predict": 1, "grammar": `root ::= "a"`}
+	err := cmp.Or(s.call(ctx, "/completion", request, &reply), s.call(ctx, "/completion", request, &reply))
+	return reply.Timings.Cached > 0, err
+}
+
 // Find opens the auditor's nearest llama.cpp that has the weights, or any weights for "". backend is a name, a URL, or "" for any.
 func Find(ctx context.Context, backends *models.Registry, backend, weights string) (*Server, error) {
 	list := func() ([]models.Status, error) {
