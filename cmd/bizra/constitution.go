@@ -22,7 +22,7 @@ part of the federation document; "bizra constitution use" puts a changed one in 
 		`  bizra constitution lint policy.yaml
   bizra constitution test policy.yaml --cases cases/
   bizra constitution use policy.yaml`,
-		newConstitutionDefaultCommand(), newConstitutionLintCommand(), newConstitutionHashCommand(),
+		newConstitutionDefaultCommand(), newConstitutionLintCommand(),
 		newConstitutionTestCommand(), newConstitutionExplainCommand(), newConstitutionUseCommand())
 }
 
@@ -62,7 +62,9 @@ func readConstitution(cmd *cobra.Command, path string) (*constitution.Constituti
 func newConstitutionLintCommand() *cobra.Command {
 	return &cobra.Command{Use: "lint FILE|-", Short: "Check a constitution, and show mistakes with line and column", Args: takes("a constitution"),
 		Long: `lint checks whether a region could adopt a constitution. It prints a line for each fault: file, line, column, member, what is wrong
-and what would be right. The exit code is 1 if there is a fault.`,
+and what would be right. The exit code is 1 if there is a fault.
+
+For a valid constitution, it prints the policy hash that proofs must carry. Spacing, comments and the order of members do not change it.`,
 		Example: `  bizra constitution lint policy.yaml
   bizra constitution default | bizra constitution lint -`,
 		RunE: runConstitutionLint}
@@ -125,18 +127,4 @@ func writeSpending(w io.Writer, limits budget.Limits) {
 	if shown := govern.ShowLimits(limits); shown != nil {
 		fmt.Fprintf(w, "spending     %s: gateways enforce this, and the region refuses no proof for it\n", strings.Join(shown, ", "))
 	}
-}
-
-func newConstitutionHashCommand() *cobra.Command {
-	return &cobra.Command{Use: "hash FILE|-", Short: "Print the policy hash of a constitution", Args: takes("a constitution"),
-		Long: `hash prints the 64 digits that every proof carries as payload.policy_hash while this
-constitution is in force. Spacing, comments and the order of members do not change it.`,
-		Example: "  bizra constitution hash policy.yaml",
-		RunE: func(cmd *cobra.Command, args []string) error {
-			c, err := readConstitution(cmd, args[0])
-			if err != nil {
-				return err
-			}
-			return showf(cmd, map[string]string{"policy_hash": c.PolicyHash()}, "%s\n", c.PolicyHash())
-		}}
 }

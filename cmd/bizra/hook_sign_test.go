@@ -16,7 +16,7 @@ import (
 // TestAgentsRunOnlyListedCommands spells each command in several ways, and compares the guard's decision with the command that cobra finds.
 func TestAgentsRunOnlyListedCommands(t *testing.T) {
 	listed := strings.Split("agent list,agent show,approvals,audit,bundle,check,child list,config check,config example,constitution default,constitution explain,"+
-		"constitution hash,constitution lint,constitution test,dev,doctor,events,federation show,federation status,hook flush,hook status,"+
+		"constitution lint,constitution test,dev,doctor,events,federation show,federation status,hook flush,hook status,"+
 		"hook test,keygen,log,log agents,log show,market epochs,market holders,market licences,market show,models why,node,pattern list,pattern show,peers,"+
 		"replay,session history,session list,session open,session show,session step,status,submit,verify,version,help", ",")
 	root, j := newRootCommand(), govern.NewJudge(govern.DefaultPolicy())

@@ -42,7 +42,7 @@ goes back to the ledger of this machine, with your own rules. It asks first if r
 	c.Flags().Bool("leave", false, "go back to the ledger of this machine")
 	c.Flags().String("name", "", "new name of this machine, with which the agent_ids of its agents begin: a-z, 0-9 and '-'")
 	c.Flags().Bool("yes", false, "do not ask about rules that end, or about waiting records that go to another ledger")
-	c.Flags().String("pin", "", "digest that the federation document must have (\"bizra federation show\" prints it)")
+	addPinFlag(c)
 	return c
 }
 

@@ -18,7 +18,7 @@ var allowed = map[string][]string{
 	"": nil, "help": nil, "version": nil, "completion": nil, "status": nil, "peers": nil, "log": nil, "approvals": nil, "check": nil, "doctor": nil,
 	"replay": nil, "events": nil, "bundle": nil, "verify": nil, "audit": nil, "config": {"", "check", "example"},
 	"hook":         {"", "status", "test", "flush"},
-	"constitution": {"", "default", "explain", "hash", "lint", "test"},
+	"constitution": {"", "default", "explain", "lint", "test"},
 	"federation":   {"", "show", "status"},
 	"market":       {"", "epochs", "holders", "licences", "show"},
 	"agent":        {"", "list", "show"},

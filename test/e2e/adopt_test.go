@@ -34,7 +34,7 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 	}
 	second := filepath.Join(r.Dir, "second.json")
 	r.MustBizra("federation", "amend", r.Document, "--constitution", policy, "--out", second)
-	hash := strings.TrimSpace(r.MustBizra("constitution", "hash", policy))
+	hash := r.policyHash(policy)
 
 	leader := r.Leader()
 	others := r.Others(leader)
@@ -88,4 +88,10 @@ func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 		}
 		r.MustBizra("fsck", "--home", n.Home)
 	}
+}
+
+// policyHash returns the policy hash of a constitution's file.
+func (r *Region) policyHash(path string) string {
+	_, hash, _ := strings.Cut(r.MustBizra("constitution", "lint", path), "policy hash ")
+	return hash[:64]
 }

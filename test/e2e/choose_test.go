@@ -49,7 +49,7 @@ func TestRegionsChangeTheirConstitution(t *testing.T) {
 	if out := a.MustBizra("federation", "status", "--node", a.Voters[0].Ready.HTTP); strings.Count(out, "\n") != 7 {
 		t.Errorf("the status has not one line for each of four regions:\n%s", out)
 	}
-	agent.Known.PolicyHash = strings.TrimSpace(a.MustBizra("constitution", "hash", policy))
+	agent.Known.PolicyHash = a.policyHash(policy)
 	awaitFinality(t, agent, workload.OpenStep("a", "after"), Patience, nil)
 	backup := filepath.Join(a.Dir, "backup") // it needs every document that an entry names, including the region's report
 	a.MustBizra("backup", "--node", a.Voters[0].Ready.HTTP, "--out", backup, "--federation", a.Document)
