@@ -34,7 +34,6 @@ func guesses() map[string]string {
 		"demo|cluster":                       "`bizra dev` starts a cluster on this machine",
 		"send|prove|proof":                   "`bizra submit` signs and submits proofs",
 		"key|keys":                           "`bizra keygen` creates a key",
-		"federation check":                   "`bizra federation show FILE` checks a document",
 		"federation join":                    "`bizra node --join` joins a federation as a member",
 		"agent add":                          "`bizra agent register` adds an agent",
 		"agent remove|agent delete":          "`bizra agent revoke` removes an agent",
