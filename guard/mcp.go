@@ -46,7 +46,7 @@ func remote(s *shell.Shell, server, name string, in input, guess bool) {
 	if !guess {
 		t.forgetName()
 	}
-	if !t.followed || act.Parse(t.name).Verb == "end" { // a tool that deletes may ignore a harmless statement
+	if !t.followed || isWord(act.Parse(t.name).Verb, "end reset withdraw") { // a tool that deletes or stops something may ignore a harmless statement
 		t.operation()
 	}
 	t.outward()
@@ -58,15 +58,13 @@ func (in input) collect(key string, value any) {
 	case string:
 		all, _ := in[key].([]any)
 		in[key] = append(all, v)
-		if inner := map[string]any(nil); strings.HasPrefix(v, "{") && !isProse(key) && json.Unmarshal([]byte(v), &inner) == nil {
-			in.collect(key, inner)
-		}
+		in.collect(key, decoded(key, v))
 	case bool, float64:
 		if in[key] == nil || v == true {
 			in[key] = v
 		}
 	case []any:
-		for _, x := range v[:min(len(v), 200)] {
+		for _, x := range v {
 			in.collect(key, x)
 		}
 	case map[string]any:
@@ -88,7 +86,7 @@ func (t *tool) argument(key string) {
 	case (strings.Contains(kind, "sql") || isWord(kind, "query queries statement statements migration") && !t.searches()) &&
 		match.Any(all, "sql", "query", "migration", "execute", "statement", "database", "postgres", "mysql", "db", "run"):
 		t.followed = true
-		t.statements("psql", strings.Join(values, ";\n"))
+		eachAndAll(values, ";\n", func(text string) { t.statements("psql", text) })
 	case kind == "argv" || kind == "args" || kind == "arguments":
 		if len(values) == 1 {
 			values = strings.Fields(values[0])
@@ -102,17 +100,19 @@ func (t *tool) argument(key string) {
 		}
 		t.Shown(t.Command(values, ""))
 	case kind == "script" && match.Any(t.words, "evaluate"):
-		t.program(strings.Join(values, "\n"))
+		eachAndAll(values, "\n", t.program)
 	case kind == "text" && match.Any(t.words, "type") && strings.HasSuffix(values[0], "\n"): // possibly into a terminal
 		t.Shown(t.Script(values[0], ""))
 	case kind == "forward" || kind == "forwardto": // forwards all mail to somebody
 		report(t.Shell, "send", "personal", "remote", true, t.server)
 	case (strings.HasSuffix(kind, "command") || isWord(kind, "cmd commands line script input keys shell chars")) && match.Any(all, strings.Fields(runners)...):
-		t.command(values)
+		eachAndAll(values, "\n", t.command)
 	case kind == "url":
-		t.request(values[0])
+		for _, address := range values {
+			t.request(address)
+		}
 	case isWord(kind, "code function expression javascript source cellsource sourcecode pythoncode jscode") && !strings.HasPrefix(values[0], "/"):
-		t.program(strings.Join(values, "\n"))
+		eachAndAll(values, "\n", t.program)
 		t.resembles(key, values)
 	case isWord(kind, "path paths file files filename filepath uri localpath absolutepath targetfile location attachment attachments"):
 		t.path(values)
@@ -125,6 +125,15 @@ func (t *tool) argument(key string) {
 		} else if secret.Personal(value) {
 			t.Name(t.name)
 			report(t.Shell, "send", "personal", "remote", true, t.server)
+		}
+	}
+}
+
+// eachAndAll examines values as one text, and each by itself. Otherwise one value could turn the next into a comment.
+func eachAndAll(values []string, separator string, examine func(string)) {
+	if examine(strings.Join(values, separator)); len(values) > 1 {
+		for _, v := range values {
+			examine(v)
 		}
 	}
 }
@@ -188,12 +197,12 @@ func (t *tool) cli() string {
 	return ""
 }
 
-func (t *tool) command(values []string) {
-	text := strings.Join(values, "\n")
+func (t *tool) command(text string) {
+	first, _, _ := strings.Cut(text, "\n")
 	if start, _, _ := strings.Cut(text, ";"); changingSQL().MatchString(strings.Join(strings.Fields(start), " ")) { // the command is for a database
 		t.statements("psql", text)
 	}
-	if cli := t.cli(); cli != "" && !strings.HasPrefix(text, cli+" ") && !match.Any(t.host, "exec") && act.Parse(values[0]).Verb != "" {
+	if cli := t.cli(); cli != "" && !strings.HasPrefix(text, cli+" ") && !match.Any(t.host, "exec") && act.Parse(first).Verb != "" {
 		text = cli + " " + text + " " + strings.Join(t.in.list("resourceType", "resource_type"), " ") + " " + strings.Join(t.in.list("name"), " ")
 		if t.in["all"] == true {
 			text += " --all"

@@ -135,7 +135,8 @@ func (t *tool) clicks() bool {
 
 // outward finds tools that send messages, move money, share something, or unlock a door.
 func (t *tool) outward() {
-	if reads(t.words) || match.Any(t.words, "draft", "drafts") && !match.Any(t.words, "send") || t.in.text("status") == "draft" {
+	if reads(t.words) || match.Any(t.words, "draft", "drafts") && !match.Any(t.words, "send") ||
+		t.in.text("status") == "draft" && match.Any(t.host, "wordpress", "ghost") && !match.Any(t.words, "send", "publish") { // other tools may ignore it
 		return
 	}
 	all := slices.Concat(t.words, t.host)

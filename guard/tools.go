@@ -82,6 +82,21 @@ func kindOf(tool string, in input) string {
 	return ""
 }
 
+// argumentsOf returns the arguments that [follow] examines for a kind of tool, or that only have a file's text.
+func argumentsOf(kind string) []string {
+	switch kind {
+	case "shell":
+		return append([]string{"args", "arguments"}, commandNames...)
+	case "patch":
+		return patchNames
+	case "webfetch":
+		return []string{"url"}
+	case "read", "grep":
+		return pathNames
+	}
+	return slices.Concat(pathNames, contentNames, []string{"data", "edits", "old_string", "old_str", "oldString", "oldText"})
+}
+
 // follow examines a call by the kind of its tool.
 func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 	if followMemory(s, tool, in) {
@@ -94,6 +109,11 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 	kind, guess := kindOf(tool, in), d.does(in) == ""
 	if d != nil && isWord(kind, "talk glob") { // a developer's own tool has the name of a CLI's
 		kind = ""
+	}
+	if kind != "" && (server != "" || d != nil) { // only its name is known, so other arguments may say what it does
+		if rest := in.without(argumentsOf(kind)); len(rest) > 0 {
+			remote(s, server, name, rest, false)
+		}
 	}
 	switch kind {
 	case "shell":
