@@ -10,6 +10,7 @@ package shell
 import (
 	"cmp"
 	"errors"
+	"io"
 	"maps"
 	"runtime"
 	"slices"
@@ -284,6 +285,9 @@ var errTooDeep = errors.New("the script is nested too deeply")
 // than framesMax frames.
 type source struct{ strings.Reader }
 
+// Source returns a text for the parser of scripts. Deep nesting is then an error, and does not overflow the stack, which ends the process.
+func Source(text string) io.Reader { return &source{*strings.NewReader(text)} }
+
 func (r *source) Read(b []byte) (int, error) {
 	var caller [1]uintptr
 	if r.Len() < int(r.Size()) && runtime.Callers(framesMax, caller[:]) > 0 {
@@ -296,7 +300,7 @@ func (r *source) Read(b []byte) (int, error) {
 // would run, and the rest of the text.
 func parse(text string, lang syntax.LangVariant) (list []*syntax.Stmt, rest string, err error) {
 	end := 0
-	for st, err := range syntax.NewParser(syntax.Variant(lang)).StmtsSeq(&source{*strings.NewReader(text)}) {
+	for st, err := range syntax.NewParser(syntax.Variant(lang)).StmtsSeq(Source(text)) {
 		if err != nil {
 			return list, text[min(end, len(text)):], err
 		}
@@ -327,7 +331,7 @@ func withoutComments(text string) string {
 }
 
 func replaceComments(text string, replace func(string) string) string {
-	f, _ := syntax.NewParser(syntax.KeepComments(true)).Parse(&source{*strings.NewReader(text)}, "")
+	f, _ := syntax.NewParser(syntax.KeepComments(true)).Parse(Source(text), "")
 	if f == nil {
 		return text
 	}

@@ -11,6 +11,7 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/shell"
 )
 
 // A memory can be erased, and the log and the outbox cannot. So they get only keyed digests of a call that has the words of a memory,
@@ -48,7 +49,10 @@ func withoutMemories(tool string, arguments map[string]any) (map[string]any, boo
 
 // withoutMemoryArguments removes the plain text after each `bizra memory`. It keeps all that runs, so that nothing hides there.
 func withoutMemoryArguments(command string) string {
-	file, err := syntax.NewParser().Parse(strings.NewReader(command), "")
+	if len(command) > shell.ScriptBytesMax { // the guard reads no more either
+		return command
+	}
+	file, err := syntax.NewParser().Parse(shell.Source(command), "")
 	if err != nil {
 		return command
 	}
@@ -74,12 +78,14 @@ func withoutMemoryArguments(command string) string {
 		}
 		return true
 	})
-	slices.SortFunc(texts, func(a, b syntax.Node) int { return int(b.Pos().Offset()) - int(a.Pos().Offset()) })
-	for _, n := range texts {
-		size := uint(len(command)) // the parser's offsets are not exact between backquotes
-		command = command[:min(n.Pos().Offset(), size)] + withheldWords + command[min(n.End().Offset(), size):]
+	slices.SortFunc(texts, func(a, b syntax.Node) int { return int(a.Pos().Offset()) - int(b.Pos().Offset()) })
+	var kept []string
+	from, size := uint(0), uint(len(command))
+	for _, n := range texts { // the parser's offsets are not exact between backquotes
+		kept = append(kept, command[from:min(max(n.Pos().Offset(), from), size)])
+		from = min(max(n.End().Offset(), from), size)
 	}
-	return command
+	return strings.Join(append(kept, command[from:]), withheldWords)
 }
 
 // withholdMemories cuts the parts of a call that a judgement quotes, where a memory's words may begin.

@@ -5,12 +5,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/shell"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -160,6 +162,19 @@ func TestProjectName(t *testing.T) {
 		for _, folder := range folders {
 			if h.ProjectName(filepath.Join(root, folder)) != name {
 				t.Errorf("%s does not have the name of %s", folder, folders[0])
+			}
+		}
+	}
+}
+
+// TestSecurityAMemoryCommandCannotEndTheProcess has a command whose parsing would need more stack than Go allows.
+func TestSecurityAMemoryCommandCannotEndTheProcess(t *testing.T) {
+	defer debug.SetMaxStack(debug.SetMaxStack(64 << 20)) // so that a fault shows soon
+	for _, size := range []int{shell.ScriptBytesMax, 16 * shell.ScriptBytesMax} {
+		for _, nesting := range []string{"$(", "(", "if "} {
+			command := ("bizra memory x; " + strings.Repeat(nesting, size))[:size]
+			if kept, private := withoutMemories("note", map[string]any{"command": command}); !private || kept["command"] != command {
+				t.Errorf("%d bytes of %s: private is %t; want a private call with the whole command", size, nesting, private)
 			}
 		}
 	}
