@@ -169,8 +169,10 @@ func (p *proxy) accept(ctx context.Context, m *message) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r := p.open[keyOf(get(m.params, "requestId"))]; m.method == methodCancel && r != nil {
-		cancelled = r.call
-		p.forget(r)
+		r.end()
+		if cancelled = r.call; r.sent { // otherwise the judge's queue still holds it, so its bytes must count
+			p.forget(r)
+		}
 	}
 	if m.method == "" || keyOf(m.id) == "" {
 		p.forward(m)
@@ -183,7 +185,7 @@ func (p *proxy) accept(ctx context.Context, m *message) error {
 	switch {
 	case p.open[keyOf(m.id)] != nil:
 		return errors.New("its id is in use")
-	case max(len(p.open), len(p.calls)) >= requestsMax || held > heldBytesMax:
+	case len(p.open) >= requestsMax || held > heldBytesMax:
 		return fmt.Errorf("at most %d requests with %d bytes may wait for an answer: try again later", requestsMax, heldBytesMax)
 	case m.method == methodCall:
 		p.calls <- p.remember(ctx, m)

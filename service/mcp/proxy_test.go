@@ -339,3 +339,16 @@ func FuzzMessage(f *testing.F) {
 		}
 	})
 }
+
+// TestCancelledCallsStillCount: otherwise a client could fill the memory with large calls that it cancels while the judge is busy.
+func TestCancelledCallsStillCount(t *testing.T) {
+	p := &proxy{calls: make(chan *request, requestsMax), toServer: make(chan *message, requestsMax), open: map[string]*request{}}
+	line := make([]byte, messageBytesMax)
+	for id := range heldBytesMax/messageBytesMax + 1 {
+		err := p.accept(t.Context(), &message{method: methodCall, id: member(t, response(id, "{}"), "id"), line: line})
+		if (err != nil) != (id == heldBytesMax/messageBytesMax) {
+			t.Errorf("large request %d: %v", id, err)
+		}
+		noError(t, p.accept(t.Context(), &message{method: methodCancel, params: member(t, response(0, fmt.Sprintf(`{"requestId":%d}`, id)), "result")}))
+	}
+}
