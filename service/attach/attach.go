@@ -46,10 +46,10 @@ type Governor struct {
 	log   io.Writer
 	stop  context.CancelFunc
 	drain sync.WaitGroup
+	owner *os.File // see [govern.Governor.OwnCalls]
 
 	// These are set only if it works alone.
 	agent    string
-	inUse    io.Closer
 	hasRules atomic.Bool
 }
 
@@ -58,15 +58,21 @@ type Governor struct {
 func Open(ctx context.Context, log io.Writer) *Governor {
 	g := &Governor{log: log}
 	ctx, g.stop = context.WithCancel(context.WithoutCancel(ctx))
-	if g.fault = g.open(ctx); g.fault != nil {
+	if g.fault = g.open(); g.fault != nil {
 		g.Warn("every call is denied: %v", g.fault)
-	} else if !exists(g.home.Dir, govern.FileServiceLock) { // a service that restarts must get the outbox back, so never hold it for long
+		return g
+	}
+	var err error
+	if g.owner, err = g.home.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
+		g.Warn("if this process is killed, its running calls are not recorded: %s", govern.Explain(err))
+	}
+	if !exists(g.home.Dir, govern.FileServiceLock) { // a service that restarts must get the outbox back, so never hold it for long
 		g.drain.Go(func() { g.submit(ctx) })
 	}
 	return g
 }
 
-func (g *Governor) open(ctx context.Context) (err error) {
+func (g *Governor) open() (err error) {
 	names := []string{envNode, envDigest, envAgent, envKey, envOutbox}
 	set := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return os.Getenv(name) == "" })
 	named, _ := relay.HookHome("guard") // a container may have no home folder
@@ -91,7 +97,7 @@ func (g *Governor) open(ctx context.Context) (err error) {
 		return fmt.Errorf("%s: %w", envKey, err)
 	}
 	_, g.agent, _ = strings.Cut(os.Getenv(envAgent), ".")
-	g.home, g.inUse, err = govern.OpenAlone(ctx, os.Getenv(envOutbox), strings.Split(os.Getenv(envNode), ","), os.Getenv(envDigest), os.Getenv(envAgent), key)
+	g.home, err = govern.OpenAlone(os.Getenv(envOutbox), strings.Split(os.Getenv(envNode), ","), os.Getenv(envDigest), os.Getenv(envAgent), key)
 	return err
 }
 
@@ -180,8 +186,8 @@ func (g *Governor) End(ctx context.Context, s govern.Session) error {
 func (g *Governor) Close(ctx context.Context) error {
 	g.stop()
 	g.drain.Wait()
-	if g.inUse != nil {
-		defer g.inUse.Close()
+	if g.owner != nil {
+		defer g.owner.Close()
 	}
 	if g.fault != nil || autostart.Running(filepath.Join(g.home.Dir, govern.FileServiceLock)) != 0 {
 		return nil // Open has reported it

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
@@ -112,5 +113,19 @@ func TestNamesOfAgents(t *testing.T) {
 			t.Errorf("the agent %q, at the limit: %+v", name, d)
 		}
 	}
+	must(t, g.Close(t.Context()))
+}
+
+func TestOtherUsersCannotOpenTheFolder(t *testing.T) {
+	inContainer(t)
+	defer syscall.Umask(syscall.Umask(0))
+	g := Open(t.Context(), io.Discard)
+	must(t, g.fault)
+	must(t, filepath.Walk(g.home.Dir, func(path string, info os.FileInfo, err error) error {
+		if err == nil && info.Mode().Perm()&0o077 != 0 {
+			t.Errorf("%s has the mode %v, want that only its owner can open it", path, info.Mode())
+		}
+		return err
+	}))
 	must(t, g.Close(t.Context()))
 }

@@ -3,12 +3,9 @@ package govern
 import (
 	"context"
 	"encoding/hex"
-	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
-	"syscall"
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
@@ -19,42 +16,22 @@ import (
 // takes that part: the rules of that document apply beside the region's, and the stricter decision counts.
 
 // OpenAlone opens a home for one agent, and replaces its configuration. The key stays in memory, so the volume does not get it.
-// The caller closes inUse when all its sessions have ended.
-func OpenAlone(ctx context.Context, dir string, nodes []string, pin, agentID string, key *pci.PrivateKey) (g *Governor, inUse io.Closer, err error) {
+func OpenAlone(dir string, nodes []string, pin, agentID string, key *pci.PrivateKey) (g *Governor, err error) {
 	if g, err = Open(dir); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if g.Protected() || !missing(g.path(FileServiceLock)) {
-		return nil, nil, fmt.Errorf("%s is a user's home, or has an approver's key: choose an empty folder", dir)
+		return nil, fmt.Errorf("%s is a user's home, or has an approver's key: choose an empty folder", dir)
 	}
 	name, agent, _ := strings.Cut(agentID, ".")
 	if name == "" || agentName(agent) != agent {
-		return nil, nil, fmt.Errorf("the agent_id is %.40q: it must be two names of small letters, digits and '-', such as shop.support-bot", agentID)
+		return nil, fmt.Errorf("the agent_id is %.40q: it must be two names of small letters, digits and '-', such as shop.support-bot", agentID)
 	}
 	if err := g.Configure(func(c *Config) { *c = Config{Nodes: nodes, Name: name, Person: name, Pin: pin} }); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	g.keys[agentID] = key
-	l, err := openOwn(g.path("in-use.lock"), 0)
-	if err != nil {
-		return nil, nil, err
-	}
-	if syscall.Flock(int(l.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil { // nobody else runs, so calls without a result were abandoned
-		_ = g.endAbandoned(ctx, agent) // the next start tries again
-	}
-	return g, l, syscall.Flock(int(l.Fd()), syscall.LOCK_SH)
-}
-
-// endAbandoned ends each session that has a call without a result.
-func (g *Governor) endAbandoned(ctx context.Context, agent string) (err error) {
-	for _, path := range g.glob(dirPending, "*", "*.json") {
-		var n runningCall
-		if found, _ := readIfWhole(path, &n); found { // otherwise its session has just ended
-			session, _ := n.Data.Meta["cli_session"].(string)
-			err = errors.Join(err, g.End(ctx, Session{Agent: agent, ID: session}))
-		}
-	}
-	return err
+	return g, nil
 }
 
 // CheckPin returns nil if the home has the rules of the pinned document. If it does not have them yet, CheckPin asks the region.

@@ -46,11 +46,10 @@ func TestPinnedRulesApply(t *testing.T) {
 	defer node.Close()
 	open := func(pin string) (*Governor, error) {
 		key, _ := pci.GenerateKey()
-		g, inUse, err := OpenAlone(t.Context(), filepath.Join(t.TempDir(), "volume"), []string{node.URL}, pin, "shop.bot", key)
+		g, err := OpenAlone(filepath.Join(t.TempDir(), "volume"), []string{node.URL}, pin, "shop.bot", key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = inUse.Close() })
 		err = g.CheckPin(t.Context())
 		return g, err
 	}

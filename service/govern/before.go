@@ -118,7 +118,7 @@ func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgement, r *Log
 	}
 	key, said := g.repeatKey(c, c.Folder), string(d.Verdict)+d.Approval
 	last := earlier.find(key)
-	if spent := n.Session != ""; strings.TrimSuffix(last.said, unconfirmed) == said && !spent && c.Event != EventGateway {
+	if spent := n.Session != ""; strings.TrimSuffix(last.said, unconfirmed) == said && !spent && c.mayRepeat() {
 		if known, err := g.repeats(c, n, r, d, last); known || err != nil {
 			return d, err
 		}

@@ -57,6 +57,9 @@ func ParseInput(text []byte) (pci.Value, error) {
 	return pci.Parse(text, pci.Limits{BytesMax: inputBytesMax, DepthMax: inputDepthMax})
 }
 
+// mayRepeat reports whether the door may ask twice about one call. The gateway and a proxy never do, so there an equal id is a new call.
+func (c *Call) mayRepeat() bool { return c.Event != EventGateway && c.Event != EventMCP }
+
 // check returns an error if a call lacks a name, or if a name is too long for a proof.
 func (c *Call) check() error {
 	if c.Session == "" || c.Tool == "" {
@@ -103,6 +106,8 @@ type Session struct {
 	Refused           RefusalFinder // may be nil
 	// Memories returns the notes that the region has for a new session. It must return when the context ends. It may be nil.
 	Memories func(context.Context, *Governor) []Note
+
+	owner string // if set, the calls of other processes go on; see [Governor.OwnCalls]
 }
 
 // RefusalFinder finds out why a call has no result, for agents that do not report refusals. It receives [Call.Transcript] and [Call.ID],

@@ -59,6 +59,7 @@ type Governor struct {
 	seen   *seenSignature
 	found  settings // in the files; nil without an approver key
 	documents
+	owner    string // see [Governor.OwnCalls]
 	secret   []byte
 	keys     map[string]*pci.PrivateKey // keys of agents, by agent_id
 	keysMu   *sync.Mutex

@@ -1,6 +1,7 @@
 package govern
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,6 +16,37 @@ import (
 // A note is the file that keeps a [runningCall] until its result arrives. It is written without sync, because a decision must be fast.
 // It survives a crash of the process.
 // If the machine crashes between a call and its result, the note may be lost.
+
+// OwnCalls is for a process that alone can report the results of its calls. It holds a file lock, which its notes name. If it is killed,
+// the service or the next such process records those calls. Call OwnCalls before the first call, and close the file after the last End.
+func (g *Governor) OwnCalls(ctx context.Context) (*os.File, error) {
+	g.endAbandoned(ctx)
+	g.owner = "owner-" + newLogID() + ".lock"
+	return acquire(ctx, g.path(g.owner), lockPoll)
+}
+
+// endAbandoned records the calls whose owner has ended. After an error, the owner's file stays, so the next attempt finds them again.
+func (g *Governor) endAbandoned(ctx context.Context) {
+	for _, owner := range g.glob("owner-*.lock") {
+		l, err := acquire(ctx, owner, 0)
+		if err != nil {
+			continue // it runs
+		}
+		for _, path := range g.glob(dirPending, "*", "*.json") {
+			var n runningCall
+			if found, _ := readIfWhole(path, &n); found && n.Owner == filepath.Base(owner) {
+				s := Session{owner: n.Owner}
+				s.Agent, _ = n.Data.Meta["cli"].(string)
+				s.ID, _ = n.Data.Meta["cli_session"].(string)
+				err = errors.Join(err, g.End(ctx, s))
+			}
+		}
+		if err == nil {
+			_ = os.Remove(owner)
+		}
+		_ = l.Close()
+	}
+}
 
 func (g *Governor) pendingPath(cli, call string) string {
 	return filepath.Join(g.path(dirPending, keyOf(cli)), call+".json")

@@ -160,6 +160,7 @@ type runningCall struct {
 	Input      string   `json:"input"`             // keyed digest, which shows whether another hook changed the input
 	Session    string   `json:"session,omitempty"` // session in the ledger, if it has the transition to computing already
 	Call       string   `json:"call,omitempty"`    // the CLI's id of the call
+	Owner      string   `json:"owner,omitempty"`   // see [Governor.OwnCalls]
 	Transcript string   `json:"transcript,omitempty"`
 	Changed    bool     `json:"changed,omitempty"` // another hook changed the input
 	Private    bool     `json:"private,omitempty"` // the result may have the words of a memory
@@ -214,7 +215,7 @@ func (g *Governor) noteOf(c *Call, j *Judgement, r *LogLine, at time.Time, d *st
 		m["mode"] = Observe
 	}
 	return &runningCall{Record: r.ID, At: timeText(at), Agent: g.AgentID(c.Agent), Tool: c.Tool, Input: g.inputDigest(c), Call: c.ID, Transcript: c.Transcript, Against: j.Rule,
-		Private: j.private, Data: *d}
+		Private: j.private, Owner: g.owner, Data: *d}
 }
 
 // denied returns the step for a call that did not run. The region refuses it by the same rule.

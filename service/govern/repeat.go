@@ -149,11 +149,10 @@ func (a *approvedCalls) add(c approvedCall) {
 }
 
 // runs reports whether a call has used its approval and still runs. If its note is gone, another process has recorded the result.
-// The gateway never asks twice, so there an equal id belongs to a new call.
 func (a *approvedCalls) runs(c *Call, digest string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return c.ID != "" && c.Event != EventGateway && slices.ContainsFunc(a.calls, func(r approvedCall) bool {
+	return c.ID != "" && c.mayRepeat() && slices.ContainsFunc(a.calls, func(r approvedCall) bool {
 		return r == approvedCall{c.Agent, c.Session, c.ID, digest, r.note} && !missing(r.note)
 	})
 }

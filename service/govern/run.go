@@ -159,7 +159,7 @@ func (g *Governor) putCall(ctx context.Context, cli string, n *runningCall, key 
 
 func (g *Governor) end(ctx context.Context, s Session) error {
 	g.approved.forget(s.ID, "")
-	if err := g.resolve(ctx, s.ID, s.Refused, false); err != nil {
+	if err := g.resolve(ctx, s, false); err != nil {
 		return err
 	}
 	_ = os.Remove(g.path(dirPending, keyOf(s.ID))) // the folder is empty, unless a call has just begun
@@ -174,7 +174,8 @@ func (g *Governor) end(ctx context.Context, s Session) error {
 }
 
 // resolve records the calls of a session without a reported result, or only those that were refused.
-func (g *Governor) resolve(ctx context.Context, cli string, refused RefusalFinder, onlyRefused bool) error {
+func (g *Governor) resolve(ctx context.Context, s Session, onlyRefused bool) error {
+	cli := s.ID
 	l, err := acquire(ctx, g.path("resolve.lock"), lockPoll) // otherwise two processes could record the same call
 	if err != nil {
 		return err
@@ -185,8 +186,8 @@ func (g *Governor) resolve(ctx context.Context, cli string, refused RefusalFinde
 		return err
 	}
 	for _, p := range calls {
-		result, reason := p.ending(refused)
-		if onlyRefused && result == ResultUnknown {
+		result, reason := p.ending(s.Refused)
+		if onlyRefused && result == ResultUnknown || s.owner != "" && p.Owner != s.owner {
 			continue
 		}
 		held, err := g.lockAnswers(ctx, cli, p.Call)
@@ -213,7 +214,7 @@ func (g *Governor) ResolveRefused(ctx context.Context, refused RefusalFinder) er
 			continue
 		}
 		cli, _ := n.Data.Meta["cli_session"].(string)
-		if err := errors.Join(g.resolve(ctx, cli, refused, true), g.submitNow(ctx)); err != nil {
+		if err := errors.Join(g.resolve(ctx, Session{ID: cli, Refused: refused}, true), g.submitNow(ctx)); err != nil {
 			return err
 		}
 	}

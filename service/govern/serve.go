@@ -66,6 +66,7 @@ func (d *submitter) serve(ctx context.Context, refreshed chan<- struct{}, report
 		var err error
 		d.force = false
 		if !time.Now().Before(refresh) {
+			d.endAbandoned(ctx)
 			d.tidy(ctx)
 			var p *Policy
 			p, err = d.Refresh(ctx)

@@ -1,6 +1,7 @@
 package govern
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"slices"
@@ -212,5 +213,18 @@ func TestAHookStopsWhatTheGatewayPassed(t *testing.T) {
 	resultAtGateway(t, h, gateway)
 	if log := logged(t, h); len(log) != 2 || log[0].Result != ResultBlocked {
 		t.Errorf("the log has %+v", log)
+	}
+}
+
+// TestSecurityARepeatedIDHidesNoCallOfAProxy: an MCP client repeats a call with its id, and never asks for the second result.
+func TestSecurityARepeatedIDHidesNoCallOfAProxy(t *testing.T) {
+	h, c := newHome(t), &Call{Agent: "mcp", Session: "s", ID: "toolu_1", Tool: "mcp__shop__find", Event: EventMCP}
+	first, err := h.Before(t.Context(), c), h.After(t.Context(), c, Result{})
+	second := h.Before(t.Context(), c)
+	if err := cmp.Or(err, h.End(t.Context(), Session{Agent: c.Agent, ID: c.Session})); err != nil || first.Verdict != effect.Allow || second.Verdict != effect.Allow {
+		t.Fatalf("%+v, %+v, %v; want that both calls run", first, second, err)
+	}
+	if all := logged(t, h); len(all) != 2 || all[0].Result != ResultDone || all[1].Result != ResultUnknown {
+		t.Errorf("the log has %s, want a call that is done and one without a result", marshal(all))
 	}
 }

@@ -158,6 +158,43 @@ func TestGuardLosesNoRecord(t *testing.T) {
 	}
 }
 
+// TestCallsOfAKilledGuardAreRecorded kills two of three guards of one session. The next guard records the call of the first, and the
+// service that of the second. The call of the third goes on.
+func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
+	t.Parallel()
+	u := newUser(t)
+	u.up()
+	running := func(id string) *guardChild {
+		g := u.guard(built.guard)
+		g.begin(id, "ls "+id, "allow")
+		return g
+	}
+	kill := func(g *guardChild) {
+		_ = g.Process.Kill()
+		g.exit(-1)
+	}
+	recorded := func(want ...string) {
+		t.Helper()
+		Await(t, "wait for the records", func(context.Context) error {
+			if got := recordedResults(t, filepath.Join(u.home, ".bizra")); !slices.Equal(got, want) {
+				return fmt.Errorf("the results in the ledger are %q, want %q", got, want)
+			}
+			return nil
+		})
+	}
+	survivor := running("survivor")
+	kill(running("first"))
+	second := running("second")
+	recorded("unknown")
+	kill(second)
+	u.must("down")
+	u.up() // the service looks for such calls at its start, and then every minute
+	recorded("unknown", "unknown")
+	survivor.finish("survivor")
+	survivor.exit(0)
+	recorded("done", "unknown", "unknown")
+}
+
 // container is a region that needs tokens, a program that has only an agent's key and a volume, and a person outside who approves.
 type container struct {
 	voter       *Node
