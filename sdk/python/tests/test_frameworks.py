@@ -3,6 +3,7 @@
 import asyncio
 import functools
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -305,6 +306,21 @@ def test_claude_governs_a_subagent():
     assert sorted(shop.paused) == ["forged", "signed"]
     assert sorted(shop.ran) == ["missing", "signed", "small"]
     assert results().count(("mcp__shop__refund", "done")) == 2
+
+
+def test_claude_calls_with_one_id_do_not_share_an_approval():
+    options = bizra.claude_agent_sdk.govern(claude.ClaudeAgentOptions(setting_sources=[]))
+    [hook] = options.hooks["PreToolUse"][0].hooks
+    event = {"session_id": "s", "tool_use_id": "same", "cwd": str(Path.cwd()), "tool_name": "refund", "tool_input": {"amount": 9}}
+
+    async def refusal():
+        return (await hook(event, None, None)).get("hookSpecificOutput", {}).get("permissionDecisionReason")
+
+    async def three():
+        return [*await asyncio.gather(refusal(), refusal()), await refusal()]
+
+    sign(re.search(r"bizra approve (\w+)", asyncio.run(refusal()))[1])
+    assert asyncio.run(three()) == [None, *["Another call with this id still runs."] * 2]
 
 
 def test_claude_leaves_out_the_installed_hook_and_says_so():

@@ -43,10 +43,18 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
     return { hookSpecificOutput: { hookEventName: "PreToolUse", permissionDecision: "allow" } } as const;
   });
 
+  // The model's side chooses the id. The guard would take a second call with it for a repeat, and both would share one approval.
+  const judging = new Set<string>();
+  const judgeOnce = async (event: PreToolUseHookInput, signal: AbortSignal) => {
+    if (judging.has(event.tool_use_id) || running.has(event.tool_use_id)) throw new Denied("Another call with this id still runs.");
+    judging.add(event.tool_use_id);
+    return judgeOrWait(event, signal).finally(() => judging.delete(event.tool_use_id));
+  };
+
   const hook: HookCallback = async (event, _, { signal }) => {
     switch (event.hook_event_name) {
       case "PreToolUse":
-        return judgeOrWait(event, signal).then(
+        return judgeOnce(event, signal).then(
           (output) => output ?? {}, // the CLI's own permissions still apply
           (error) => ({ hookSpecificOutput: { hookEventName: "PreToolUse", permissionDecision: "deny", permissionDecisionReason: String(error?.message) } }),
         );

@@ -87,6 +87,15 @@ test("the calls of a subagent are judged", async () => {
   assert.ok((await records()).some((r) => r.tool === "mcp__shop__refund" && r.waiting));
 });
 
+test("two calls with one id do not share an approval", async () => {
+  const [hook] = govern({ settingSources: [] }, { mcp__shop__refund: payment }).hooks.PreToolUse[0].hooks;
+  const event = { hook_event_name: "PreToolUse", session_id: "s", tool_use_id: "same", cwd: process.cwd(), tool_name: "mcp__shop__refund", tool_input: { amount: 900 } };
+  const refusal = async () => (await hook(event, "same", {})).hookSpecificOutput?.permissionDecisionReason;
+  await sign(approvalIn(await refusal()));
+  const busy = "Another call with this id still runs.";
+  assert.deepEqual([...(await Promise.all([refusal(), refusal()])), await refusal()], [undefined, busy, busy]);
+});
+
 test("a guard that fails blocks the call", async (t) => {
   await close();
   configure({ program: "/bin/false" });

@@ -8,7 +8,7 @@ from typing import Any
 
 from claude_agent_sdk import ClaudeAgentOptions, HookMatcher, PermissionResultAllow, PermissionResultDeny, ToolPermissionContext
 
-from ._call import ApprovalRequired, Call, Declarations, tell
+from ._call import ApprovalRequired, Call, Declarations, Denied, tell
 from ._tool import by_name
 
 PAUSE_SECONDS_MAX = 24 * 3600  # the guard then drops a waiting call
@@ -53,7 +53,9 @@ class _Door:
         call = Call(name, arguments, function, self.declarations)
         # With the CLI's own name and ids, the call is recorded once if the hook of `bizra up` sees it too.
         call.agent, call.session, call.id, call.folder = "claude-code", event["session_id"], event["tool_use_id"], event["cwd"]
-        refusal, decision = await call.abegin(), {}
+        # The model's side chooses the id. The guard would take a second call with it for a repeat, and both would share one approval.
+        first = self.running.setdefault(call.id, call) is call
+        refusal, decision = await call.abegin() if first else Denied("Another call with this id still runs."), {}
         if isinstance(refusal, ApprovalRequired) and self.ask:
             # The decision "ask" would let another hook or a permission mode answer in place of the person.
             title = f"bizra approve {refusal.approval}"
@@ -62,6 +64,8 @@ class _Door:
                 refusal, decision = await call.abegin(), {"permissionDecision": "allow"}
         if refusal:
             decision = {"permissionDecision": "deny", "permissionDecisionReason": refusal.reason}
+            if first:
+                self.running.pop(call.id, None)
         else:
             self.running[call.id] = call
             if call.function:
