@@ -71,12 +71,12 @@ func (p *proxy) judge(ctx context.Context, r *request) {
 
 // decide returns the call if it may run, and otherwise the answer for the client.
 func (p *proxy) decide(ctx context.Context, r *request) (*call, []byte) {
-	name, input, state := get(r.params, "name").String(), get(r.params, "arguments"), get(r.params, "requestState")
+	name, input, state := r.params.At("name").String(), r.params.At("arguments"), r.params.At("requestState")
 	if input.Kind() == pci.NullKind {
 		input, _ = govern.ParseInput([]byte("{}")) // as a hook reports it
 	}
 	c := &call{Call: govern.Call{Agent: agent, Session: p.session, Tool: p.prefix + name, Input: input, Folder: p.Folder, Event: govern.EventMCP}}
-	ours, asked := get(r.params, "inputResponses").Get(question)
+	ours, asked := r.params.At("inputResponses").Get(question)
 	if state.Kind() != pci.NullKind || has(r.params, "inputResponses") {
 		p.mu.Lock()
 		earlier := p.take(func(e *call) bool {
@@ -88,7 +88,7 @@ func (p *proxy) decide(ctx context.Context, r *request) (*call, []byte) {
 			return earlier, nil
 		case state.Kind() != pci.NullKind: // the state could make the server run other arguments than these
 			return nil, denial(r, "bizra knows no call with this requestState and these arguments. Make the call again, without requestState.")
-		case asked && get(ours, "action").String() != "accept":
+		case asked && ours.At("action").String() != "accept":
 			return nil, denial(r, "The user has declined this call.")
 		case asked: // the server did not ask this
 			members := only(r.all, func(string) bool { return true })
@@ -111,7 +111,7 @@ func (p *proxy) decide(ctx context.Context, r *request) (*call, []byte) {
 		p.tools[name] = tool{definition: t.definition}
 	}
 	p.mu.Unlock()
-	forms, can := get(r.params, "_meta", metaPrefix+"clientCapabilities").Get("elicitation")
+	forms, can := r.params.At("_meta", metaPrefix+"clientCapabilities").Get("elicitation")
 	if d.Approval == "" || asked || !can || has(forms, "url") && !has(forms, "form") {
 		return nil, denial(r, d.Reason)
 	}
@@ -131,22 +131,22 @@ func denial(r *request, text string) []byte {
 
 // describe adds the id and the tool's definition to a new call. It returns an error if the server could read other names than the guard.
 func (p *proxy) describe(ctx context.Context, r *request, c *call) error {
-	name := get(r.params, "name").String()
+	name := r.params.At("name").String()
 	definition := p.definition(ctx, r, name)
 	if definition.Kind() != pci.NullKind {
-		readOnly := get(definition, "annotations", "readOnlyHint")
+		readOnly := definition.At("annotations", "readOnlyHint")
 		c.Definition, c.Writes = fmt.Sprintf("%x", pci.DigestOf(definition)), readOnly.Kind() == pci.BoolKind && !readOnly.Bool()
-		c.schema = get(definition, "inputSchema")
+		c.schema = definition.At("inputSchema")
 	}
 	_, err := govern.ParseInput(c.Input.AppendCanonical(nil))
-	err = errors.Join(err, lookalike(names(c.Input), names(get(c.schema, "properties"))...), r.ctx.Err())
+	err = errors.Join(err, lookalike(names(c.Input), names(c.schema.At("properties"))...), r.ctx.Err())
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err := errors.Join(err, lookalike([]string{name}, slices.Collect(maps.Keys(p.tools))...)); err != nil {
 		return err
 	}
 	// A hook knows the call by this id too. The governor lets a repeat use the approval of a running call, so an id serves one call at a time.
-	if c.ID = get(r.params, "_meta", "claudecode/toolUseId").String(); c.ID == "" || p.running[c.ID] {
+	if c.ID = r.params.At("_meta", "claudecode/toolUseId").String(); c.ID == "" || p.running[c.ID] {
 		c.ID = rand.Text()
 	}
 	p.running[c.ID] = true
@@ -158,7 +158,7 @@ func (p *proxy) definition(ctx context.Context, r *request, name string) pci.Val
 	within, cancel := context.WithTimeout(r.ctx, listWithin)
 	defer cancel()
 	params := object{}
-	if meta := only(get(r.params, "_meta"), func(name string) bool {
+	if meta := only(r.params.At("_meta"), func(name string) bool {
 		return name == metaPrefix+"protocolVersion" || strings.HasPrefix(name, metaPrefix+"client")
 	}); len(meta) > 0 {
 		params["_meta"] = meta
@@ -192,20 +192,20 @@ func (p *proxy) learn(page pci.Value, bytes int) {
 	if p.toolsBytes += bytes; p.toolsBytes > toolsBytesMax {
 		p.tools, p.toolsBytes = map[string]tool{}, bytes
 	}
-	for _, definition := range get(page, "tools").Elems() {
-		p.tools[get(definition, "name").String()] = tool{definition, time.Now()}
+	for _, definition := range page.At("tools").Elems() {
+		p.tools[definition.At("name").String()] = tool{definition, time.Now()}
 	}
 }
 
 // park keeps a call if the answer is not its result yet. The oldest calls make room, and the session's end records them without a result.
 func (p *proxy) park(r *request, answer pci.Value) bool {
-	switch c, kind := r.call, get(answer, "resultType").String(); {
+	switch c, kind := r.call, answer.At("resultType").String(); {
 	case kind == "input_required":
-		c.state = get(answer, "requestState")
+		c.state = answer.At("requestState")
 	case kind == "task" && has(answer, "taskId"):
-		c.task = get(answer, "taskId")
-	case has(r.params, "task") && has(get(answer, "task"), "taskId"): // the revision 2025-11-25
-		c.task = get(answer, "task", "taskId")
+		c.task = answer.At("taskId")
+	case has(r.params, "task") && has(answer.At("task"), "taskId"): // the revision 2025-11-25
+		c.task = answer.At("task", "taskId")
 	default:
 		return false
 	}
@@ -235,7 +235,7 @@ func (p *proxy) takeTask(id pci.Value) *call {
 
 // taskState returns the result of a task that has ended. In the revision 2025-11-25, only tasks/result has that of a completed task.
 func (p *proxy) taskState(id, task pci.Value) result {
-	switch status := get(task, "status").String(); {
+	switch status := task.At("status").String(); {
 	case status == "completed" && has(task, "result"):
 		return resultOf(p.takeTask(id), task)
 	case status == "failed" || status == "cancelled":
@@ -247,9 +247,9 @@ func (p *proxy) taskState(id, task pci.Value) result {
 // resultOf reads the member result or error of a response or a task.
 func resultOf(c *call, v pci.Value) result {
 	if output, ok := v.Get("result"); ok {
-		return result{c, get(output, "isError").Bool(), output}
+		return result{c, output.At("isError").Bool(), output}
 	}
-	return result{c, true, get(v, "error")}
+	return result{c, true, v.At("error")}
 }
 
 // finish queues the result of a call for the record, unless c is nil. The client does not wait for the disk.

@@ -95,7 +95,7 @@ func (s *session) serve(next func() *message) {
 		s.mu.Lock()
 		pages := s.pages
 		s.mu.Unlock()
-		if page, _ := get(m.params, "cursor").Int64(); strings.HasPrefix(m.id.String(), "bizra-") && pages != nil {
+		if page, _ := m.params.At("cursor").Int64(); strings.HasPrefix(m.id.String(), "bizra-") && pages != nil {
 			s.answer(string(m.id.AppendCanonical(nil)), pages[page])
 		} else {
 			s.server <- string(m.line)
@@ -197,5 +197,5 @@ func member(t *testing.T, line string, path ...string) pci.Value {
 	if err != nil {
 		t.Fatalf("%s: %v", line, err)
 	}
-	return get(m.all, path...)
+	return m.all.At(path...)
 }

@@ -64,7 +64,7 @@ func ServeMemory(ctx context.Context, in io.Reader, out io.Writer, version strin
 
 func answerMemory(ctx context.Context, m *message, version string, open func() (*memory.Store, error)) []byte {
 	revisions := []string{revisionNew, "2025-11-25", "2025-06-18", "2025-03-26", "2024-11-05"}
-	if asked := get(m.params, "_meta", metaPrefix+"protocolVersion").String(); asked != "" && !slices.Contains(revisions, asked) {
+	if asked := m.params.At("_meta", metaPrefix+"protocolVersion").String(); asked != "" && !slices.Contains(revisions, asked) {
 		return encode(object{"id": m.id, "error": object{"code": codeRevision, "message": "unknown revision", "data": object{"supported": revisions, "requested": asked}}})
 	}
 	server, can := object{"name": guard.MemoryServer, "version": version}, object{"tools": object{}}
@@ -72,14 +72,14 @@ func answerMemory(ctx context.Context, m *message, version string, open func() (
 	switch m.method {
 	case "ping":
 	case "initialize":
-		agreed := revisions[max(slices.Index(revisions, get(m.params, "protocolVersion").String()), 1)]
+		agreed := revisions[max(slices.Index(revisions, m.params.At("protocolVersion").String()), 1)]
 		result = object{"protocolVersion": agreed, "serverInfo": server, "capabilities": can}
 	case "server/discover":
 		result = object{"supportedVersions": revisions, "capabilities": can, "cacheScope": "private", "ttlMs": 0}
 	case methodList:
 		result = object{"tools": json.RawMessage(memoryTools), "cacheScope": "private", "ttlMs": 0}
 	case methodCall:
-		text, err := callMemory(ctx, get(m.params, "name").String(), get(m.params, "arguments"), open)
+		text, err := callMemory(ctx, m.params.At("name").String(), m.params.At("arguments"), open)
 		if err != nil {
 			text = err.Error()
 		}
@@ -87,7 +87,7 @@ func answerMemory(ctx context.Context, m *message, version string, open func() (
 	default:
 		return failure(m.id, codeNoMethod, "this server has only tools")
 	}
-	if has(get(m.params, "_meta"), metaPrefix+"protocolVersion") { // older clients may refuse members that they do not know
+	if has(m.params.At("_meta"), metaPrefix+"protocolVersion") { // older clients may refuse members that they do not know
 		result["resultType"], result["_meta"] = "complete", object{metaPrefix + "serverInfo": server}
 	}
 	return encode(object{"id": m.id, "result": result})

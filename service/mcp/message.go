@@ -57,11 +57,11 @@ func parse(line []byte) (*message, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &message{line: line, all: all, id: get(all, "id"), params: get(all, "params"), method: get(all, "method").String()}
+	m := &message{line: line, all: all, id: all.At("id"), params: all.At("params"), method: all.At("method").String()}
 	switch {
 	case all.Kind() == pci.ArrayKind:
 		return nil, errors.New("it is a batch: send each message by itself")
-	case get(all, "jsonrpc").String() != "2.0":
+	case all.At("jsonrpc").String() != "2.0":
 		return nil, errors.New("it is not JSON-RPC 2.0")
 	case bytes.ContainsRune(bytes.TrimSuffix(line, []byte("\r")), '\r'):
 		return nil, errors.New("it has a carriage return, at which some parsers begin a new message")
@@ -69,9 +69,9 @@ func parse(line []byte) (*message, error) {
 		return nil, errors.New("it must have one of method, result and error")
 	case m.id.Kind() != pci.NullKind && keyOf(m.id) == "":
 		return nil, errors.New("its id must be a string or a whole number up to 2^53")
-	case m.method == methodCall && (keyOf(m.id) == "" || get(m.params, "name").String() == ""):
+	case m.method == methodCall && (keyOf(m.id) == "" || m.params.At("name").String() == ""):
 		return nil, errors.New("a tools/call needs an id and the name of a tool")
-	case get(m.params, "arguments").Kind() != pci.ObjectKind && get(m.params, "arguments").Kind() != pci.NullKind && m.method == methodCall:
+	case m.params.At("arguments").Kind() != pci.ObjectKind && m.params.At("arguments").Kind() != pci.NullKind && m.method == methodCall:
 		return nil, errors.New("the arguments must be an object")
 	case m.method == methodCall:
 		err = lookalike(names(m.params), "name", "arguments", "requestState", "inputResponses", "task", "_meta")
@@ -109,14 +109,6 @@ func keyOf(id pci.Value) string {
 		return "#" + id.String()
 	}
 	return ""
-}
-
-// get returns a nested member, or null.
-func get(v pci.Value, path ...string) pci.Value {
-	for _, name := range path {
-		v, _ = v.Get(name)
-	}
-	return v
 }
 
 func has(v pci.Value, name string) bool {

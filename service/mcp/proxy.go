@@ -168,7 +168,7 @@ func (p *proxy) accept(ctx context.Context, m *message) error {
 	defer func() { p.finish(cancelled, true, m.params) }() // without the lock
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if r := p.open[keyOf(get(m.params, "requestId"))]; m.method == methodCancel && r != nil {
+	if r := p.open[keyOf(m.params.At("requestId"))]; m.method == methodCancel && r != nil {
 		r.end()
 		if cancelled = r.call; r.sent { // otherwise the judge's queue still holds it, so its bytes must count
 			p.forget(r)
@@ -246,13 +246,13 @@ func (p *proxy) fromServer(line []byte) {
 
 // observe notes what a message of the server means. It reports whether the client gets the message, and which call it ends. It needs p.mu.
 func (p *proxy) observe(m *message) (pass bool, done result) {
-	r, answer := p.open[keyOf(m.id)], get(m.all, "result")
+	r, answer := p.open[keyOf(m.id)], m.all.At("result")
 	switch {
 	case m.method == "notifications/tools/list_changed":
 		clear(p.tools)
 		return true, done
 	case m.method == "notifications/tasks" || m.method == "notifications/tasks/status":
-		return true, p.taskState(get(m.params, "taskId"), m.params)
+		return true, p.taskState(m.params.At("taskId"), m.params)
 	case m.method != "" || keyOf(m.id) == "":
 		return true, done
 	case r == nil || !r.sent: // a lenient client could take it for the result of a call, which would not be recorded
@@ -261,18 +261,18 @@ func (p *proxy) observe(m *message) (pass bool, done result) {
 	defer p.forget(r)
 	switch r.method {
 	case "initialize":
-		p.negotiated = cmp.Or(get(answer, "protocolVersion").String(), p.negotiated)
+		p.negotiated = cmp.Or(answer.At("protocolVersion").String(), p.negotiated)
 	case methodList:
 		p.learn(answer, len(m.line))
-		r.cursor = get(answer, "nextCursor")
+		r.cursor = answer.At("nextCursor")
 	case methodCall:
 		if !p.park(r, answer) {
 			done = resultOf(r.call, m.all)
 		}
 	case "tasks/get", "tasks/cancel":
-		done = p.taskState(get(r.params, "taskId"), answer)
+		done = p.taskState(r.params.At("taskId"), answer)
 	case "tasks/result":
-		done = resultOf(p.takeTask(get(r.params, "taskId")), m.all)
+		done = resultOf(p.takeTask(r.params.At("taskId")), m.all)
 	}
 	return !r.own, done
 }

@@ -334,7 +334,7 @@ func FuzzMessage(f *testing.F) {
 			Params struct{ Name string }
 		}
 		_ = json.Unmarshal([]byte(line), &other) // params may be a list
-		if other.Method != m.method || m.method == methodCall && other.Params.Name != get(m.params, "name").String() {
+		if other.Method != m.method || m.method == methodCall && other.Params.Name != m.params.At("name").String() {
 			t.Errorf("%q is also read as %+v", line, other)
 		}
 	})

@@ -154,7 +154,7 @@ func (s *remote) exchange(ctx context.Context, method string, m *message, after 
 		return "", nil
 	}
 	if answer, err := parse(oneLine(body)); err == nil && has(answer.all, "error") && m.ctx != nil { // its id may be null
-		s.receive(encode(object{"id": m.id, "error": get(answer.all, "error")}))
+		s.receive(encode(object{"id": m.id, "error": answer.all.At("error")}))
 	}
 	return "", fmt.Errorf("%s answers %d: check that the URL is that of an MCP server with Streamable HTTP", req.URL.Host, res.StatusCode)
 }
@@ -200,12 +200,12 @@ func (s *remote) headers(m *message, after string) http.Header {
 	if m.method == "initialize" {
 		session = ""
 	}
-	revision := get(m.params, "_meta", metaPrefix+"protocolVersion").String()
+	revision := m.params.At("_meta", metaPrefix+"protocolVersion").String()
 	all := map[string]string{"Content-Type": "application/json", "Accept": "application/json, text/event-stream", "Last-Event-ID": after,
 		"Mcp-Session-Id": session, "Mcp-Protocol-Version": cmp.Or(revision, m.negotiated)}
 	if revision != "" {
-		all["Mcp-Method"], all["Mcp-Name"] = m.method, cmp.Or(get(m.params, "name").String(), get(m.params, "uri").String(), get(m.params, "taskId").String())
-		mirror(m.schema, get(m.params, "arguments"), set)
+		all["Mcp-Method"], all["Mcp-Name"] = m.method, cmp.Or(m.params.At("name").String(), m.params.At("uri").String(), m.params.At("taskId").String())
+		mirror(m.schema, m.params.At("arguments"), set)
 	}
 	for name, value := range all {
 		if value != "" {
@@ -217,10 +217,10 @@ func (s *remote) headers(m *message, after string) http.Header {
 
 // mirror sets a header for each argument that its schema marks with x-mcp-header.
 func mirror(schema, argument pci.Value, set func(name, value string)) {
-	switch name := get(schema, "x-mcp-header").String(); {
+	switch name := schema.At("x-mcp-header").String(); {
 	case argument.Kind() == pci.ObjectKind:
-		for _, property := range get(schema, "properties").Members() {
-			mirror(property.Value, get(argument, property.Name), set)
+		for _, property := range schema.At("properties").Members() {
+			mirror(property.Value, argument.At(property.Name), set)
 		}
 	case name != "" && argument.Kind() == pci.StringKind:
 		set("Mcp-Param-"+name, argument.String())
