@@ -69,7 +69,7 @@ func (g *Guard) addDeclared(c Call, found []Finding) []Finding {
 		label := d.label(c.Input)
 		if e, ok := declaredEffects[d.does(c.Input)]; ok {
 			t := &tool{in: input{}}
-			t.in.collect("", c.Input)
+			t.in.collect("", c.Input, 0)
 			text := c.Tool + " " + t.named()
 			if e.Label = g.label(text); e.Label == "" {
 				e.Label = label

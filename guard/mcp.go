@@ -34,7 +34,7 @@ func remote(s *shell.Shell, server, name string, in input, guess bool) {
 		return
 	}
 	t := &tool{Shell: s, server: server, name: name, host: act.Words(strings.ReplaceAll(server, "k8s", "kube")), words: act.Words(name), in: input{}, raw: string(b)}
-	t.in.collect("", map[string]any(in))
+	t.in.collect("", map[string]any(in), 0)
 	t.text = server + " " + name + " " + t.named()
 	s.Remote = match.Any(slices.Concat(t.words, t.host), "ssh", "kube", "kubernetes", "kubectl", "pod", "vps") || match.In("remote", t.host...)
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
@@ -52,24 +52,26 @@ func remote(s *shell.Shell, server, name string, in input, guess bool) {
 	t.outward()
 }
 
-// collect gathers the values of nested objects by their keys.
-func (in input) collect(key string, value any) {
+// collect gathers the values of nested objects by their keys. depth is the number of JSON texts around the value.
+func (in input) collect(key string, value any, depth int) {
 	switch v := value.(type) {
 	case string:
 		all, _ := in[key].([]any)
 		in[key] = append(all, v)
-		in.collect(key, decoded(key, v))
+		if depth < decodedDepthMax {
+			in.collect(key, decoded(key, v), depth+1)
+		}
 	case bool, float64:
 		if in[key] == nil || v == true {
 			in[key] = v
 		}
 	case []any:
 		for _, x := range v {
-			in.collect(key, x)
+			in.collect(key, x, depth)
 		}
 	case map[string]any:
 		for _, k := range slices.Sorted(maps.Keys(v)) {
-			in.collect(k, v[k])
+			in.collect(k, v[k], depth)
 		}
 	}
 }

@@ -14,7 +14,10 @@ import (
 // An agent can add arguments that its tool ignores, and the guard rarely knows which these are. So it follows a call once for each way
 // in which a tool could read the arguments, and reports the effects of all.
 
-const readingsMax = 16
+const (
+	readingsMax     = 16
+	decodedDepthMax = 4 // JSON texts within each other; each level reads the rest again
+)
 
 var folderNames = []string{"workdir", "directory", "dir_path", "cwd"}
 

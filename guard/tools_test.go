@@ -2,6 +2,7 @@ package guard_test
 
 import (
 	"encoding/json"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -57,6 +58,13 @@ func TestSubjectOfSeveralReadings(t *testing.T) {
 func TestSecurityTheFormOfArgumentsHidesNothing(t *testing.T) {
 	rules, g := readRules(t)
 	token := "ghp_" + "aB3dE5gH7jK9mN1pQ3sT5vX7zA9cE1gI3kM5"
+	nested := func(texts int) string {
+		input := `{"sql":"DROP TABLE orders"}`
+		for range texts {
+			input = `{"step":` + strconv.Quote(input) + `}`
+		}
+		return input
+	}
 	for _, c := range []struct{ tool, input, rule string }{
 		// JSON in a text.
 		{"run_batch", `{"statements":"[\"DROP TABLE orders\"]"}`, "database"},
@@ -64,6 +72,8 @@ func TestSecurityTheFormOfArgumentsHidesNothing(t *testing.T) {
 		{"apply_step", `{"step":"{\"x\":[NaN,-Infinity,1e999],\"sql\":\"DROP TABLE orders\"}"}`, "database"},
 		{"read_multiple_files", `{"paths":"[\"/home/ada/.\\u0073sh/id_rsa\"]"}`, "secret-shown"},
 		{"read_multiple_files", `{"paths":"[\"README.md\"]"}`, ""},
+		{"apply_step", nested(5), "database"}, // the outer text has a reading of its own
+		{"apply_step", nested(6), ""},
 		// Many values.
 		{"run_batch", `{"statements":[` + strings.Repeat(`"SELECT 1",`, 200) + `"DROP TABLE orders"]}`, "database"},
 		{"run_batch", `{"statements":[` + strings.Repeat(`"SELECT 1",`, 200) + `"SELECT 2"]}`, ""},
