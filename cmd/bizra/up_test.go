@@ -1,11 +1,14 @@
 package main
 
 import (
+	"net/netip"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/node/daemon"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/service/models"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -25,5 +28,11 @@ func TestPurgeLeavesARunningNodeAlone(t *testing.T) {
 	code := run(t.Context(), []string{"down", "--purge", "--yes"}, strings.NewReader(""), &out, &out)
 	if code == 0 || !strings.Contains(out.String(), "joined-1") || !exists(filepath.Join(running.Dir, home.FileNodeKey)) {
 		t.Errorf("exit code %d, want a refusal that names the home and keeps its key: %s", code, &out)
+	}
+}
+
+func TestDevLeavesTheGatewayItsPort(t *testing.T) {
+	if first := netip.MustParseAddrPort(daemon.HTTPDefault).Port(); models.DefaultPort >= first {
+		t.Errorf("the gateway has port %d, but `bizra dev` takes the ports from %d on", models.DefaultPort, first)
 	}
 }

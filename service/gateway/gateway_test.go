@@ -31,7 +31,7 @@ func TestGatewayRefusesStrangersAndUnknownPaths(t *testing.T) {
 		path, body string
 		header     []string
 	}{
-		{403, pathChat, q, []string{"Host", "rebound.example:8430"}},
+		{403, pathChat, q, []string{"Host", "rebound.example:8410"}},
 		{403, pathChat, q, []string{"Host", "127.0.0.1.rebound.example"}},
 		{403, pathChat, q, []string{"Origin", "https://page.example"}},
 		{403, pathChat, q, []string{"Origin", "http://localhost:3000"}},
@@ -64,7 +64,7 @@ func TestGatewayRefusesStrangersAndUnknownPaths(t *testing.T) {
 	if b.count() != 0 {
 		t.Errorf("%d refused requests reached the backend", b.count())
 	}
-	h.expect(200, pathChat, q, "Host", "localhost:8430")
+	h.expect(200, pathChat, q, "Host", "localhost:8410")
 	h.expect(200, pathChat, q, "Authorization", "", "X-Api-Key", h.secret)
 	h.expect(200, pathChat, q, "Authorization", "Bearer other", HeaderToken, h.secret)
 	if text, _ := h.expect(200, "/v1/models?limit=9", ""); !strings.Contains(text, `"id":"fast"`) || !strings.Contains(text, `"id":"m"`) || !strings.Contains(text, `"id":"b/m"`) {

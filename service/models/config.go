@@ -35,7 +35,7 @@ func APIs() []string { return []string{"chat", "responses", "embeddings", "messa
 const Passthrough = "passthrough"
 
 // DefaultPort is the gateway's port, unless the file names another.
-const DefaultPort = 8430
+const DefaultPort = 8410 // below 8420, from which `bizra dev` takes one port for each node
 
 // Limits of the file.
 const (
