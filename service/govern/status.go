@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -61,12 +62,18 @@ func (g *Governor) Status() (*HomeStatus, error) {
 	return s, err
 }
 
-// UnsentAgents returns the agent_ids that have records in the outbox, sorted.
-func (g *Governor) UnsentAgents() ([]string, error) {
+// Agents returns the agent_ids that have records in the outbox, or a key in this region or in the former one, sorted.
+func (g *Governor) Agents(former string) ([]string, error) {
 	ids := map[string]bool{}
-	err := g.each(func(i *OutboxItem) error {
-		_, agent, _ := strings.Cut(i.Agent, ".")
+	add := func(id string) {
+		_, agent, _ := strings.Cut(id, ".")
 		ids[g.AgentID(agent)] = true // made anew, because it goes into a command for an operator, and an agent may have changed the file
+	}
+	for _, file := range append(g.glob(dirKeys, "*.key"), g.glob(dirKeys+"-"+former, "*.key")...) {
+		add(strings.TrimSuffix(filepath.Base(file), ".key"))
+	}
+	err := g.each(func(i *OutboxItem) error {
+		add(i.Agent)
 		return nil
 	})
 	return slices.Sorted(maps.Keys(ids)), err

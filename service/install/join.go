@@ -101,6 +101,9 @@ func (h *installation) join(ctx context.Context, now *team.Team, address, name s
 		return nil, err
 	}
 	h.noteUnsent(unsent, next.Name())
+	if now == nil {
+		h.User.Note("Earlier memories and proofs stay in this machine's own ledger, which only `bizra join --leave` opens again.")
+	}
 	return h.membership(ctx, next)
 }
 

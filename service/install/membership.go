@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/service/localapi"
 	"github.com/bizra/bizra/service/memory"
 	"github.com/bizra/bizra/service/team"
+	"github.com/bizra/bizra/service/userdir"
 )
 
 // Membership says whether the region that a user has joined knows the agents of this machine.
@@ -104,7 +105,7 @@ func (h *installation) teamAgents(ctx context.Context) ([]operate.Agent, error) 
 	if err != nil {
 		return nil, err
 	}
-	unsent, err := h.governor.UnsentAgents() // the agents of other doors are known only by their records
+	others, err := h.governor.Agents(userdir.LocalRegion) // those of the SDKs, the MCP proxy and the gateway
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +113,7 @@ func (h *installation) teamAgents(ctx context.Context) ([]operate.Agent, error) 
 	for _, c := range clis {
 		ids = append(ids, h.governor.AgentID(c.Agent))
 	}
-	for _, id := range append(unsent, h.governor.AgentID(memory.Person)) {
+	for _, id := range append(others, h.governor.AgentID(memory.Person)) {
 		if !slices.Contains(ids, id) {
 			ids = append(ids, id)
 		}

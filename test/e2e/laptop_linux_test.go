@@ -25,4 +25,17 @@ func TestApproveWithOpenRegistration(t *testing.T) {
 	if out := u.must("join"); strings.Contains(out, "agent register") {
 		t.Errorf("after the registration, bizra join prints %s", out)
 	}
+
+	// The agent of an SDK comes later, and registers itself.
+	reason := u.sdkCall("shop", "refund_payment")
+	_, id, _ = strings.Cut(reason, "bizra approve ")
+	id, _, _ = strings.Cut(id, "`")
+	u.must("hook", "flush")
+	if screen, code := u.terminal(signs, "approve", id); code != 3 || !strings.Contains(screen, "not registered for your owner") {
+		t.Errorf("bizra approve: exit %d, want 3 and advice; the screen:\n%s", code, screen)
+	}
+	registerLaptop(t, r, r.Voters[0], u.must("join"))
+	if screen, code := u.terminal(signs, "approve", id); code != 0 {
+		t.Errorf("bizra approve after the registration: exit %d, want 0; the screen:\n%s", code, screen)
+	}
 }

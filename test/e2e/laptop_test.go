@@ -26,23 +26,39 @@ func registerLaptop(t *testing.T, r *Region, at *Node, printed string) {
 	r.MustBizra(strings.Fields(strings.NewReplacer("\\\n", " ", "FILE", r.Operator, "URL", at.Ready.HTTP).Replace(command))[1:]...)
 }
 
-// TestLaptopRegistersTheAgentOfAnotherDoor records a call of an agent that is not an agent CLI, in a team's region.
+// sdkCall makes a call of an agent that is not an agent CLI. It returns the reason if the call may not run.
+func (u *user) sdkCall(agent, tool string) string {
+	u.t.Helper()
+	g, err := govern.Open(filepath.Join(u.home, ".bizra"))
+	if err != nil {
+		u.t.Fatal(err)
+	}
+	call := &govern.Call{Agent: agent, Session: agent, ID: "1", Tool: tool, Folder: u.home}
+	if d := g.Before(u.t.Context(), call); d.Reason != "" {
+		return d.Reason
+	}
+	if err := g.After(u.t.Context(), call, govern.Result{}); err != nil {
+		u.t.Fatal(err)
+	}
+	return ""
+}
+
+// TestLaptopRegistersTheAgentOfAnotherDoor records calls of agents that are not agent CLIs, in a team's region.
 func TestLaptopRegistersTheAgentOfAnotherDoor(t *testing.T) {
 	t.Parallel()
 	r := Found(t, Options{Voters: 1})
 	voter, u := r.Voters[0], newUser(t)
 	u.up()
-	registerLaptop(t, r, voter, u.must("join", voter.Ready.Address))
-	g, err := govern.Open(filepath.Join(u.home, ".bizra"))
-	if err != nil {
-		t.Fatal(err)
+	if reason := u.sdkCall("early", "weather"); reason != "" {
+		t.Fatal(reason)
 	}
-	call := &govern.Call{Agent: "planner", Session: "s", ID: "1", Tool: "weather", Folder: u.home}
-	if d := g.Before(t.Context(), call); d.Reason != "" {
-		t.Fatal(d.Reason)
+	out, said, _ := u.run("join", voter.Ready.Address)
+	if !strings.Contains(out, ".early=") || !strings.Contains(said, "Earlier memories") {
+		t.Errorf("bizra join must name the agent that worked before, and say where its memories stay:\n%s%s", said, out)
 	}
-	if err := g.After(t.Context(), call, govern.Result{}); err != nil {
-		t.Fatal(err)
+	registerLaptop(t, r, voter, out)
+	if reason := u.sdkCall("planner", "weather"); reason != "" {
+		t.Fatal(reason)
 	}
 	registerLaptop(t, r, voter, u.must("join"))
 	u.awaitRecorded(voter.Client(), 1)
