@@ -203,18 +203,19 @@ func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 	}
 	root := boolFlag(cmd, "root")
 	wait := root || boolFlag(cmd, "wait")
-	c, err := dial(cmd, readRetriesMax)
-	if err != nil {
-		return nil, err
-	}
 	ctx, cancel := patiently(cmd, waitTimeout(cmd, root))
 	defer cancel()
+	advice := "check the digest and --node. Some refused proofs get no entry; their receipt has no index"
 	if cmd.Flags().Changed("call") {
 		digest, err := proofOfCall(ctx, cmd, textFlag(cmd, "call"), wait)
 		if err != nil {
 			return nil, err
 		}
-		args = []string{digest}
+		args, advice = []string{digest}, "the call is in another ledger, such as this machine's own from before `bizra join`"
+	}
+	c, err := dial(cmd, readRetriesMax)
+	if err != nil {
+		return nil, err
 	}
 	ofSession, ofProof := c.SessionBundle, c.Bundle
 	if root {
@@ -227,7 +228,7 @@ func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 		err = notFound(session, err)
 	} else {
 		text, err = ofProof(ctx, args[0], wait)
-		err = ifNotFound(err, "the region has no entry for proof %s: check the digest and --node. Some refused proofs get no entry; their receipt has no index", args[0])
+		err = ifNotFound(err, "the region has no entry for proof %s: %s", args[0], advice)
 	}
 	if errors.Is(err, client.ErrNotYet) && root {
 		return nil, fmt.Errorf("it has not reached the root yet: %s", whyNotAtRoot(cmd.Context(), c))

@@ -130,14 +130,14 @@ func noteNoCalls(cmd *cobra.Command) {
 	note(cmd, "%s", text)
 }
 
-// noteSource says that the calls come from $BIZRA_NODE, if this machine also has a log of its own.
+// noteSource says that the answer comes from $BIZRA_NODE, if this machine also has a record of its own.
 func noteSource(cmd *cobra.Command) {
 	nodes := namedNodes(cmd)
-	if len(nodes) == 0 || cmd.Flags().Changed("node") || asJSON(cmd) || terminalWidth(cmd.OutOrStdout()) == 0 {
+	if len(nodes) == 0 || cmd.Flags().Changed("node") || asJSON(cmd) || !isTerminal(cmd.InOrStdin()) {
 		return
 	}
 	if _, err := userdir.OpenGovernor(); err == nil {
-		note(cmd, "Calls of the region at %s, from $BIZRA_NODE. `BIZRA_NODE= bizra log` shows this machine's.", nodes[0])
+		note(cmd, "This is the region at %s, from $BIZRA_NODE. For this machine's agents, run `unset BIZRA_NODE`.", nodes[0])
 	}
 }
 
@@ -154,12 +154,12 @@ func runLog(cmd *cobra.Command, from calls, _ []string) error {
 	if last < 0 {
 		return usagef("-n %d: it must be 0 or more", last)
 	}
+	noteSource(cmd)
 	chosen, more, err := calllog.Newest(cmd.Context(), from, q, &filter, last)
 	if err != nil {
 		return err
 	}
 	follow := boolFlag(cmd, "follow")
-	noteSource(cmd)
 	if len(chosen) == 0 && !asJSON(cmd) {
 		noteNoCalls(cmd)
 		if !follow {

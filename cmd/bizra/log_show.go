@@ -38,7 +38,11 @@ have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the 
 // callsWith is openCalls for one call. Only this machine knows the ids in its log, so it answers for them even if the user named a node.
 func callsWith(cmd *cobra.Command, name string) (calls, error) {
 	if _, err := strconv.Atoi(strings.TrimPrefix(name, calllog.EntryPrefix)); err != nil {
-		if l, err := openLocalCalls(); !errors.Is(err, userdir.ErrNotSetUp) {
+		l, err := openLocalCalls()
+		if err == nil && len(namedNodes(cmd)) > 0 && !cmd.Flags().Changed("node") { // $BIZRA_NODE may name another ledger than the call's
+			err = cmd.Flags().Set("node", strings.Join(l.Governor.Config.Nodes, ","))
+		}
+		if !errors.Is(err, userdir.ErrNotSetUp) {
 			return l, err
 		}
 	}

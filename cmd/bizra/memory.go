@@ -74,6 +74,7 @@ func readMemory[T any](cmd *cobra.Command, here func(*memory.Store) (T, error), 
 		return none, err
 	}
 	defer c.Close()
+	noteSource(cmd)
 	return there(c)
 }
 

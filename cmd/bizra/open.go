@@ -45,6 +45,7 @@ func runOpen(cmd *cobra.Command, _ []string) error {
 			return err
 		}
 	}
+	noteSource(cmd)
 	nodes, err := targets(cmd)
 	if err != nil {
 		return err

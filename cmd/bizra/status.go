@@ -28,6 +28,7 @@ func newStatusCommand() *cobra.Command {
 			if ok && home.HasRegion() {
 				return runLaptopStatus(cmd, home)
 			}
+			noteSource(cmd)
 			err := ofNode(cmd, args)
 			if ok && unreached(err) {
 				return userdir.ErrNotSetUp

@@ -39,3 +39,23 @@ func TestApproveWithOpenRegistration(t *testing.T) {
 		t.Errorf("bizra approve after the registration: exit %d, want 0; the screen:\n%s", code, screen)
 	}
 }
+
+// TestVariableNamesAnotherLedger: $BIZRA_NODE is still set from the tour when the user turns to the agents of this machine.
+func TestVariableNamesAnotherLedger(t *testing.T) {
+	t.Parallel()
+	r, u := Found(t, Options{Voters: 1}), newUser(t)
+	u.up()
+	u.call("c1", "git status")
+	u.awaitRecorded(u.client(), 1)
+	id := strings.Fields(strings.Split(u.must("log"), "\n")[1])[0]
+	u.env = append(u.env, "BIZRA_NODE="+r.Voters[0].Ready.HTTP)
+	u.must("bundle", "--call", id, "--wait")
+	if out := u.must("log", "show", id); !strings.Contains(out, "the signed proof in the ledger says the same") || !strings.Contains(out, "--node unix://") {
+		t.Errorf("bizra log show must use the ledger of the call, and name it in its commands:\n%s", out)
+	}
+	for _, command := range []string{"log", "status", "memory"} {
+		if screen, _ := u.terminal(nil, command); !strings.Contains(screen, "$BIZRA_NODE.") {
+			t.Errorf("bizra %s does not say whose ledger it shows:\n%s", command, screen)
+		}
+	}
+}

@@ -270,6 +270,9 @@ func TestJoinTeam(t *testing.T) {
 		return nil
 	})
 	u.must("bundle", own[1], "--wait")
+	if _, stderr, code := u.run("bundle", "--call", "3"); code != 1 || !strings.Contains(stderr, "from before `bizra join`") {
+		t.Errorf("for the call before joining, bizra bundle ends with %d and prints %s", code, stderr)
+	}
 	if out := u.must("log", "show", "1"); !strings.Contains(out, "checked: the signed proof in the ledger says the same") {
 		t.Errorf("a joined laptop does not check its call against the ledger:\n%s", out)
 	}
