@@ -189,7 +189,7 @@ func (b backend) FederationStatus(context.Context) (*wire.FederationStatus, erro
 
 func (b backend) Peers(context.Context) (*wire.Peers, error) { return b.n.status.Peers(), nil }
 
-func (b backend) Network(context.Context) (*wire.Network, error) { return b.n.status.Network(), nil }
+func (b backend) Network(onlySamples bool) *wire.Network { return b.n.status.Network(onlySamples) }
 
 func (b backend) Reachability(ctx context.Context) (*wire.Reachability, error) {
 	return b.n.status.Reachability(ctx), ctx.Err()

@@ -85,7 +85,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	}
 	a.workers.Go(func() { a.status.KeepHistory(a.ctx, a.registry) }) // as a node with the HTTP API does
 	check.Eventually(t, check.Patience, "both certificates have the other region as cosigner, and there are latencies", func() bool {
-		n := a.status.Network()
+		n := a.status.Network(false)
 		return slices.Equal(n.Regions[0].Cosigners, []string{"b"}) && slices.Equal(n.Regions[1].Cosigners, []string{"a"}) && n.Regions[0].Certified >= size &&
 			n.Commit.P99Millis > 0 && n.Certificate.P99Millis > 0 && n.Samples[len(n.Samples)-1].Signing == 2
 	})

@@ -58,7 +58,7 @@ type Backend interface {
 	Status(ctx context.Context) (*wire.Status, error)
 	FederationStatus(ctx context.Context) (*wire.FederationStatus, error)
 	Peers(ctx context.Context) (*wire.Peers, error)
-	Network(ctx context.Context) (*wire.Network, error)
+	Network(onlySamples bool) *wire.Network
 	// Reachability tests the connections between this node and the voters of its region, in both directions.
 	Reachability(ctx context.Context) (*wire.Reachability, error)
 	// Outlook returns what event streams report besides receipts. It is called every second for each stream.

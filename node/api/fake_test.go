@@ -228,8 +228,8 @@ func (f *fake) Peers(context.Context) (*client.Peers, error) {
 	return &client.Peers{Peers: []client.Peer{}, Regions: []client.RegionPeers{}}, nil
 }
 
-func (f *fake) Network(context.Context) (*client.Network, error) {
-	return &client.Network{Regions: []client.NetworkRegion{{Region: "a", Cosigners: []string{}}}, Nodes: []client.Peer{}, Samples: []client.Sample{}}, nil
+func (f *fake) Network(bool) *client.Network {
+	return &client.Network{Regions: []client.NetworkRegion{{Region: "a", Cosigners: []string{}}}, Nodes: []client.Peer{}, Samples: []client.Sample{}}
 }
 func (f *fake) FederationStatus(context.Context) (*client.FederationStatus, error) {
 	return &client.FederationStatus{Version: 1, Regions: []client.FederationRegion{}, Proposals: []client.Proposal{}}, nil

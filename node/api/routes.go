@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"log/slog"
 	"math"
 	"net/http"
@@ -227,7 +228,10 @@ func (s *Server) nodeRoutes() []route {
 				{in: inHeader, name: lastEventID, pattern: eventIDPattern, must: "the id of an event", about: "`id` of the last event that was received; it overrides `from`"}}},
 		ask(s, "/v1/status", "Get the state of this node, and what it knows about the regions", s.backend.Status),
 		ask(s, "/v1/peers", "List the nodes that this node knows", s.backend.Peers),
-		ask(s, "/v1/network", "Get the regions with their newest certificates, the nodes of this region, and rates and latencies of the last hour", s.backend.Network),
+		get("/v1/network", "Get the regions with their newest certificates, the nodes of this region, and rates and latencies of the last hour", &wire.Network{},
+			func(r *http.Request, a args) (*reply, error) {
+				return s.work(r.Context(), func(context.Context) (*reply, error) { return jsonReply(s.backend.Network(a["only"] != ""), nil) })
+			}, param{in: inQuery, name: "only", choices: []string{"samples"}, about: "Leave the lists of regions and nodes empty"}),
 		read(s, "/v1/evidence/{id}", "Get the evidence that a region signed contradicting checkpoints", evidence, id("Name of the region")).or(http.StatusNotFound),
 		ask(s, "/v1/reachability", "Test which voters of the region this node can connect to, and which can connect to it", s.backend.Reachability),
 		get("/healthz", "Check that the process answers", health{}, s.healthy),

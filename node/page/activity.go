@@ -240,7 +240,9 @@ func (s *sums) say(f *filter, period string) *summary {
 	add(s.decisions[client.CallStopped], "stop", " was stopped", " were stopped", "decision", client.CallStopped)
 	add(s.decisions[client.CallWaiting], "wait", " waits for a person", " wait for a person", "decision", client.CallWaiting)
 	add(s.decisions[client.CallObserved], "", " would have been stopped", " would have been stopped", "decision", client.CallObserved)
-	for _, label := range byCount(s.labels)[:min(len(s.labels), 1)] {
+	// Every call of a model has the label of its tier, which would hide one such as "production".
+	labels := slices.DeleteFunc(byCount(s.labels), func(label string) bool { return strings.HasPrefix(label, "model-") })
+	for _, label := range labels[:min(len(labels), 1)] {
 		add(s.labels[label], "", " involved "+label, " involved "+label, "effect", label)
 	}
 	say.join(0)

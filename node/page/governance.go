@@ -83,6 +83,25 @@ func (t *tally) add(c *client.CallCount, day int, asks bool) {
 	}
 }
 
+// Meaning explains a reason that is no rule in force.
+func (t *tally) Meaning() string {
+	switch t.Name {
+	case "fate-below-min":
+		return "The FATE composite of the step was below the threshold."
+	case "snr-above-measured":
+		return "The agent claimed a higher SNR than its record supports."
+	case "budget-exceeded":
+		return "The step used more than was left of its budget."
+	case "unlicensed":
+		return "The owner had no licence for a resource that the step needs."
+	case "self-registered":
+		return "The step needs a licence, which an agent that registered itself cannot hold."
+	case "effects-missing":
+		return "The step did not declare its effects."
+	}
+	return "A former rule, or another check. Each call says why it was stopped."
+}
+
 // NotApproved returns the number of this week's calls that asked, and that nobody can approve any more.
 func (t *tally) NotApproved() int64 { return t.Asked.Week() - t.Approved.Week() - t.Waiting.Week() }
 

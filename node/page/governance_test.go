@@ -4,6 +4,7 @@ package page_test
 
 import (
 	"context"
+	"errors"
 	"html"
 	"net/http"
 	"regexp"
@@ -100,6 +101,7 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 			{client.CallAllowed, "", 20, 0}, {client.CallAllowed, "", 9, 10}, {client.CallAllowed, "", 1, 20},
 			{client.CallApproved, "branch", 3, 1}, {client.CallAsked, "branch", 3, 1}, {client.CallStopped, "branch", 2, 2}, {client.CallWaiting, "branch", 1, 0},
 			{client.CallStopped, "history", 4, 3}, {client.CallObserved, "history", 1, 0}, {client.CallStopped, "effects-missing", 1, 0},
+			{client.CallStopped, "fate-below-min", 1, 10}, {client.CallStopped, "gone", 1, 10},
 		} {
 			for range c.calls {
 				if err := w.Add(time.Now().AddDate(0, 0, -c.daysAgo), &activity.Row{Call: client.Call{AgentID: "ada", Decision: c.decision, Rule: c.rule}}); err != nil {
@@ -113,13 +115,27 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 	}
 	text := s.get("/governance", http.StatusOK)
 	expectWords(t, text, "5 calls were denied , 6 asked a person, and 20 were allowed", "Allowed 20 9 in the week before", "ada 20 6 3 approved, 2 not, 1 waiting 5 1",
-		"Asks 6 3 approved", "Denies 5", "By day effects-missing 1")
+		"Asks 6 3 approved", "Denies 5", "effects-missing The step did not declare its effects. 1", "fate-below-min The FATE composite of the step was below the threshold. 0", "gone A former rule")
 	if daily := newSite(t, func(c *page.Config) { c.Calls = busyCalls{s.index} }).get("/governance", http.StatusOK); daily != text {
 		t.Errorf("the page differs if it must ask for each day:\n%s", withoutTags(daily))
 	}
 	if !strings.Contains(text, `id="rule-system-disk"`) {
 		t.Error("a rule that never matched is not listed")
 	}
+}
+
+func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
+	s := newSite(t, nil)
+	if err := s.index.Write(t.Context(), func(w *activity.Writer) (err error) {
+		for _, label := range []string{"model-edge", "model-edge", "production"} {
+			call := client.Call{AgentID: "ada", Decision: client.CallAllowed, Effects: []effect.Effect{{Does: "send", What: "files", Where: "local", Label: label}}}
+			err = errors.Join(err, w.Add(time.Now(), &activity.Row{Call: call}))
+		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	expectWords(t, s.get("/activity?since=7d", http.StatusOK), "1 involved production")
 }
 
 // busyCalls has more counts in two days than fit in one answer.

@@ -54,7 +54,7 @@ func (h *Handler) market(q *request) (*content, error) {
 	p.Licences, errs[0] = region.Licences(ctx, max(0, from), marketRows)
 	p.Accounts, errs[1] = region.Holders(ctx, values.Get("after"), marketRows)
 	p.Epochs, errs[2] = region.Epochs(ctx, max(0, before), marketRows)
-	network, errs[3] = region.Network(ctx)
+	network, errs[3] = region.Samples(ctx)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, err
 	}

@@ -66,8 +66,8 @@ func TestMarketPage(t *testing.T) {
 	}
 	expectWords(t, s.get(next, http.StatusOK), "hooli 2 gpu 160.00 8.00", "First page")
 	check.Eventually(t, check.Patience, "a sample has the Gini coefficient", func() bool {
-		network, err := c.Network(t.Context())
-		return err == nil && len(network.Samples) > 0 && network.Samples[0].Gini != nil
+		network, err := c.Samples(t.Context())
+		return err == nil && len(network.Samples) > 0 && network.Samples[0].Gini != nil && len(network.Regions) == 0
 	})
 
 	m, err := c.Market(t.Context())

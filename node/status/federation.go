@@ -280,9 +280,13 @@ func (d nodeNames) ofMembers(heard []members.Peer, own string) map[string]string
 }
 
 // Network returns the regions with their newest certificates, the nodes of this region, and the samples of the last hour.
-func (rp *Reporter) Network() *wire.Network {
-	n := &wire.Network{Nodes: rp.peers(nil, rp.Liveness.Neighbours()), OpenMembership: rp.OpenMembership}
+func (rp *Reporter) Network(onlySamples bool) *wire.Network {
+	n := &wire.Network{Regions: []wire.NetworkRegion{}, Nodes: []wire.Peer{}, OpenMembership: rp.OpenMembership}
 	n.Samples, n.Commit, n.Certificate = rp.History.read()
+	if onlySamples {
+		return n
+	}
+	n.Nodes = rp.peers(nil, rp.Liveness.Neighbours())
 	names, summaries, counts, nearest := rp.Roster.ByID(), rp.Liveness.Summaries(), rp.Liveness.Regions(), map[string]float64{}
 	for _, id := range rp.Host.Network().Peers() {
 		if p := rp.PeerManager.Peer(id); p.LatencyMillis > 0 {

@@ -186,6 +186,11 @@ func (c *Client) Network(ctx context.Context) (*Network, error) {
 	return read[Network](ctx, c, "read the state of the network", request{path: "/v1/network"})
 }
 
+// Samples is [Client.Network] without the regions and the nodes.
+func (c *Client) Samples(ctx context.Context) (*Network, error) {
+	return read[Network](ctx, c, "read the samples of the last hour", request{path: "/v1/network", query: url.Values{"only": {"samples"}}})
+}
+
 // Evidence returns the evidence against a region, or [ErrNotFound]. Only voters keep evidence.
 func (c *Client) Evidence(ctx context.Context, region string) (*Evidence, error) {
 	return get[Evidence](ctx, c, "get the evidence against region "+region, "/v1/evidence/"+escape(region), nil)
