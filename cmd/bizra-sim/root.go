@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sim/report"
@@ -73,7 +75,12 @@ Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
 	s.flags(root)
 	root.AddCommand(newScaleCommand(), newYardsticksCommand(), newScenariosCommand())
 	root.SilenceUsage, root.SilenceErrors = true, true
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usage.Mark(err) })
+	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
+		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok && errors.Is(err, strconv.ErrSyntax) {
+			return usagef("--%s %s: it must be a value such as %s", invalid.GetFlag().Name, invalid.GetValue(), invalid.GetFlag().DefValue)
+		}
+		return usage.Mark(err)
+	})
 	return root
 }
 

@@ -32,7 +32,7 @@ from formulas that were fitted on real runs. It also prints their errors on runs
 --measure and --add renew those runs in ` + scale.File + `, or in the file that --data names. --measure takes some minutes.`,
 		Example: `  bizra-sim scale --nodes 8e9
   bizra-sim scale --nodes 5e6 --proofs 200 --html scale.html
-  bizra-sim scale --measure=leaf,root
+  bizra-sim scale --measure leaf,root
   bizra-sim --scenario tree --json > tree.json && bizra-sim scale --add tree.json`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return s.scale(cmd) }}
@@ -45,13 +45,15 @@ from formulas that were fitted on real runs. It also prints their errors on runs
 	f.StringVar(&s.html, "html", "", "write a page with plots to this `file`")
 	f.StringVar(&s.data, "data", "", "use the runs in this `file` instead of the built-in ones")
 	f.StringVar(&s.add, "add", "", "add the run of a tree, from the `file` with its JSON")
-	f.StringSliceVar(&s.parts, "measure", nil, "make the runs of these `parts` again; write = before them")
-	f.Lookup("measure").NoOptDefVal = strings.Join(append(scale.Levels(), treePart), ",")
+	f.StringSliceVar(&s.parts, "measure", nil, "make the runs of these `parts` again: all, or some of "+strings.Join(append(scale.Levels(), treePart), ","))
 	return c
 }
 
 func (s *scaleSettings) scale(cmd *cobra.Command) error {
 	a, parts := s.assumed, append(scale.Levels(), treePart)
+	if slices.Equal(s.parts, []string{"all"}) {
+		s.parts = parts
+	}
 	switch {
 	case math.IsNaN(s.devices) || s.devices < 1 || s.devices > scale.DevicesMax:
 		return usagef("--nodes %g: it must be 1 to %g", s.devices, scale.DevicesMax)
@@ -60,7 +62,7 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 	case a.Children < 2 || a.Children > fsm.ChildrenMax:
 		return usagef("--children %d: it must be 2 to %d", a.Children, fsm.ChildrenMax)
 	case slices.ContainsFunc(s.parts, func(p string) bool { return !slices.Contains(parts, p) }):
-		return usagef("--measure=%s: each part must be one of %s", strings.Join(s.parts, ","), strings.Join(parts, ", "))
+		return usagef("--measure %s: it must be all, or some of %s", strings.Join(s.parts, ","), strings.Join(parts, ", "))
 	}
 	if s.add != "" || len(s.parts) > 0 {
 		s.data = cmp.Or(s.data, scale.File)

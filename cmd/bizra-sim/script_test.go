@@ -121,13 +121,15 @@ func TestFlags(t *testing.T) {
 		{"--duration 25h", "must be 0 to 24h"},
 		{"--runs 101", "must be 1 to 100"},
 		{"--stall 0s", "must be positive"},
-		{"--seed x", "invalid"},
+		{"--seed x", "--seed x: it must be a value such as 1"},
+		{"--nodes 10,000", "it must be a value such as 10000"},
+		{"scale --nodes 8B", "--nodes 8B: it must be a value such as 8e+09"},
 		{"400", "no command"},
 		{"scale --nodes 0", "must be 1 to 1e+12"},
 		{"scale --nodes 2e12", "must be 1 to 1e+12"},
 		{"scale --nodes NaN", "must be 1 to 1e+12"},
 		{"scale --children 1", "must be 2 to"},
-		{"scale --measure=twig", "must be one of leaf, middle, root, tree"},
+		{"scale --measure twig", "must be all, or some of leaf, middle, root, tree"},
 		{"yardsticks --only 7", "must be one of 20, minute, 100, 30000, growth"},
 	} {
 		var errOut strings.Builder

@@ -77,7 +77,7 @@ func fit(runs []sim.LoadRun) (*model, error) {
 	}
 	for _, kind := range childRegions() {
 		if len(kinds[kind]) < 2 {
-			return nil, fmt.Errorf("the data lacks runs of the level %s: make them with --measure", partOf(kind))
+			return nil, fmt.Errorf("the data lacks runs of the level %s: make them with --measure all", partOf(kind))
 		}
 		var lines [3]report.Fit
 		for i := range lines {
