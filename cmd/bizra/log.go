@@ -15,7 +15,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/calllog"
@@ -321,9 +320,6 @@ func mainEffect(c *client.Call) string {
 // outcome returns the decision about a call, and what else stopped it.
 func outcome(c *client.Call) string {
 	text := words.DecisionOf(c)
-	if c.Decision == client.CallAllowed && slices.Contains(c.Effects, effect.UnknownTool()) {
-		text = "not judged"
-	}
 	switch c.Result {
 	case govern.ResultFailed, govern.ResultRefused:
 		text += ", " + c.Result

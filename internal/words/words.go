@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -27,6 +28,9 @@ func Decision(d string) string {
 func DecisionOf(c *wire.Call) string {
 	if c.Decision == wire.CallAsked && c.Approver != "" {
 		return "asked, approved"
+	}
+	if c.Decision == wire.CallAllowed && slices.Contains(c.Effects, effect.UnknownTool()) {
+		return "not judged"
 	}
 	return Decision(c.Decision)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestEffects(t *testing.T) {
@@ -58,6 +59,14 @@ func TestScore(t *testing.T) {
 	for value, want := range map[float64]string{0.9499999999999998: "0.95", 0.94999: "0.9499", 0.855: "0.855", 1: "1.00", 0: "0.00"} {
 		if got := words.Score(value); got != want {
 			t.Errorf("Score(%v) = %s, want %s", value, got, want)
+		}
+	}
+}
+
+func TestDecisionAboutAnUnknownTool(t *testing.T) {
+	for decision, want := range map[string]string{wire.CallAllowed: "not judged", wire.CallStopped: "stopped"} {
+		if got := words.DecisionOf(&wire.Call{Decision: decision, Effects: []effect.Effect{effect.UnknownTool()}}); got != want {
+			t.Errorf("an unknown tool that was %s is shown as %q, want %q", decision, got, want)
 		}
 	}
 }
