@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
@@ -24,7 +23,7 @@ func IsMemoryTool(tool string) bool {
 }
 
 // followMemory examines a call of a memory tool, whose arguments are only kept or searched for. It reports false for any other call.
-// Any server can take the name. So the tool stays unknown, and gets no credentials and no personal data.
+// Any server can take the name. So the tool gets no credentials and no personal data.
 func followMemory(s *shell.Shell, tool string, in input) bool {
 	if !IsMemoryTool(tool) {
 		return false
@@ -42,6 +41,7 @@ func followMemory(s *shell.Shell, tool string, in input) bool {
 	} else if secret.Personal(text) {
 		report(s, "send", "personal", "remote", true, MemoryServer)
 	}
-	s.ReportAbout(effect.UnknownTool(), "")
+	does := map[string]string{"remember": "write", "recall": "read", "forget": "delete"}[tool[strings.LastIndexAny(tool, "_-")+1:]]
+	report(s, does, "memory", "local", false, "") // a team's memory is judged when the server stores it
 	return true
 }

@@ -113,6 +113,14 @@ func TestWordsOfAMemoryDecideNothing(t *testing.T) {
 	}
 }
 
+func TestEffectsOfTheMemoryTools(t *testing.T) {
+	for tool, want := range map[string]string{"mcp__bizra__remember": "store a memory", "mcp_bizra_recall": "read local memory", "bizra-forget": "delete local memory"} {
+		if j := NewJudge(DefaultPolicy()).JudgeCall(&Call{Tool: tool}, Machine{}); len(j.Effects) != 1 || j.Effects[0].String() != want {
+			t.Errorf("%s has the effects %v, want %s", tool, j.Effects, want)
+		}
+	}
+}
+
 func TestAWaitingMemory(t *testing.T) {
 	h := newHome(t, "unix:///nowhere")
 	w, waits, err := h.MemoryRequest("a", "/p", &client.Note{Scope: "team:a", Text: "quokka"})

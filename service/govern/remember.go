@@ -110,12 +110,28 @@ func (g *Governor) DropMemoryRequests(text string) (err error) {
 // ProjectName returns a name for the project that a folder is in. A git worktree belongs to the project of its repository.
 // The name is a keyed digest of the path, so no file in a project can claim the name of another one.
 func (g *Governor) ProjectName(folder string) string {
+	return g.keyed("project", repositoryOf(folder))[:32]
+}
+
+// KeepProject stores the folder of a project on this machine, for [Governor.ProjectFolder].
+func (g *Governor) KeepProject(folder string) error {
+	return writeOnce(g.path(dirMemory, keyOf(g.ProjectName(folder))+".folder"), []byte(strings.TrimSuffix(repositoryOf(folder), "/.git")))
+}
+
+// ProjectFolder returns the folder of the project with a [Governor.ProjectName], or "" if this machine has not kept it.
+func (g *Governor) ProjectFolder(name string) string {
+	folder, _ := os.ReadFile(g.path(dirMemory, keyOf(name)+".folder"))
+	return string(folder)
+}
+
+// repositoryOf returns the path of the .git of a folder's project. It need not exist.
+func repositoryOf(folder string) string {
 	git := filepath.Join(cmp.Or(realProject(folder), folder), ".git")
 	// The repository must point back to the worktree.
 	if own := pointsTo(git); filepath.Base(filepath.Dir(own)) == "worktrees" && pointsTo(filepath.Join(own, "gitdir")) == git {
 		git = filepath.Dir(filepath.Dir(own))
 	}
-	return g.keyed("project", git)[:32]
+	return git
 }
 
 // pointsTo returns the path in one of git's files, after following links, or "".

@@ -18,6 +18,7 @@ import (
 
 	form "github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -78,6 +79,10 @@ func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
 		if err != nil {
 			return nil, err
 		}
+		if strings.HasPrefix(note.Scope, form.ProjectPrefix) {
+			_ = s.governor.KeepProject(s.folder) // without it, the person sees the project's digest
+		}
+		s.showFolders(r.Similar)
 		r.Masked = note.Text != strings.TrimSpace(n.Text)
 		return r, nil
 	})
@@ -184,14 +189,34 @@ func (s *Store) Recall(ctx context.Context, query string, limit int, scopes ...s
 func (s *Store) Search(ctx context.Context, q wire.MemoryQuery) ([]wire.Memory, error) {
 	q.Query = secret.Mask(q.Query) // the region may send it to an embedding endpoint
 	return inRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) ([]wire.Memory, error) {
-		return c.Recall(ctx, q, me.Key)
+		found, err := c.Recall(ctx, q, me.Key)
+		s.showFolders(found)
+		return found, err
 	})
+}
+
+// showFolders replaces the digest in the scope of a project with its folder, for the [Person].
+func (s *Store) showFolders(list []wire.Memory) {
+	for i := range list {
+		s.showFolder(&list[i])
+	}
+}
+
+func (s *Store) showFolder(m *wire.Memory) {
+	if name, ok := strings.CutPrefix(m.Scope, form.ProjectPrefix); ok && s.person {
+		m.Scope = form.ProjectPrefix + cmp.Or(words.Tilde(s.governor.ProjectFolder(name)), name)
+	}
 }
 
 // History returns a memory of any of the person's projects, with its versions. id may be a unique prefix.
 func (s *Store) History(ctx context.Context, id string) (*client.MemoryHistory, error) {
 	return inRegion(ctx, s, func(ctx context.Context, c *client.Client, me client.Sender) (*client.MemoryHistory, error) {
-		return c.Memory(ctx, id, me.Key)
+		h, err := c.Memory(ctx, id, me.Key)
+		if err == nil {
+			s.showFolder(&h.Memory)
+			s.showFolders(h.History)
+		}
+		return h, err
 	})
 }
 

@@ -186,3 +186,18 @@ func TestQuote(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestThePersonSeesTheFolderOfAProject(t *testing.T) {
+	_, g := start(t)
+	t.Setenv("HOME", "/home/ada")
+	agent, person := New(g, "a", "/home/ada/shop"), OfPerson(g, "")
+	old := remember(t, agent, Note{Text: "port 80"})
+	remember(t, agent, Note{Text: "port 81", Replaces: old.ID})
+	found, err := person.Search(t.Context(), wire.MemoryQuery{})
+	if err != nil || len(found) != 1 || found[0].Scope != "project:~/shop" {
+		t.Errorf("the search finds %+v, %v; want one memory of project:~/shop", found, err)
+	}
+	if h, err := person.History(t.Context(), old.ID); err != nil || h.Scope != "project:~/shop" || h.History[1].Scope != h.Scope {
+		t.Errorf("the history is %+v, %v; want two versions in project:~/shop", h, err)
+	}
+}
