@@ -211,7 +211,7 @@ func getBundle(cmd *cobra.Command, args []string) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		args, advice = []string{digest}, "the call is in another ledger, such as this machine's own from before `bizra join`"
+		args, advice = []string{digest}, "the call is in another ledger, such as this machine's own from before `bizra join`, which `bizra join --leave` opens again"
 	}
 	c, err := dial(cmd, readRetriesMax)
 	if err != nil {
