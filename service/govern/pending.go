@@ -22,7 +22,14 @@ import (
 func (g *Governor) OwnCalls(ctx context.Context) (*os.File, error) {
 	g.endAbandoned(ctx)
 	g.owner = "owner-" + newLogID() + ".lock"
-	return acquire(ctx, g.path(g.owner), lockPoll)
+	l, err := acquire(ctx, g.path(g.owner+".new"), 0) // under its final name, endAbandoned could delete it before it is locked
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Rename(l.Name(), g.path(g.owner)); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return l, nil
 }
 
 // endAbandoned records the calls whose owner has ended. After an error, the owner's file stays, so the next attempt finds them again.
