@@ -4,6 +4,7 @@ package check
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -159,6 +160,14 @@ func TestKeysOfPods(t *testing.T) {
 		if m := set.Spec.Template.Spec.Containers[0].VolumeMounts[2]; m.Name != "keys" || m.SubPathExpr != "$(POD_NAME)" {
 			t.Errorf("pods see each other's keys: %+v", m)
 		}
+	}
+}
+
+// TestAuthorityOfPods checks that a node trusts the authority in accessSecret.
+func TestAuthorityOfPods(t *testing.T) {
+	set, ok := render(t, everything)["StatefulSet acme"].(*appsv1.StatefulSet)
+	if want := (corev1.EnvVar{Name: "SSL_CERT_FILE", Value: "/etc/bizra/access/ca.crt"}); !ok || !slices.Contains(set.Spec.Template.Spec.Containers[0].Env, want) {
+		t.Errorf("the container lacks %v: %+v", want, set)
 	}
 }
 
