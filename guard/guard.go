@@ -27,6 +27,7 @@ type Call struct {
 	Tool    string         // as the agent names it, such as "Bash", "apply_patch" or "mcp__db__query"
 	Input   map[string]any // the tool's arguments, as encoding/json decodes an object
 	Dir     string         // absolute path of the working directory
+	Bases   []string       // other folders from which the tool may resolve a relative path
 	Home    string         // absolute path of the user's home directory
 	Project string         // absolute path of the project's root; "" means Dir
 	Own     string         // absolute path of the folder with bizra's files, if it is not ~/.bizra
@@ -102,11 +103,13 @@ func (g *Guard) Examine(c Call) (found []Finding) {
 		all = append(all, shell.Finding{Effect: everything, Part: c.Tool})
 	}
 	for _, in := range inputs {
-		c := c
-		c.Input = in
-		s := g.follow(c, false)
-		if all = append(all, s.Findings...); s.Branched {
-			all = append(all, g.follow(c, true).Findings...)
+		for _, dir := range append([]string{c.Dir}, c.Bases...) {
+			c := c
+			c.Input, c.Dir = in, dir
+			s := g.follow(c, false)
+			if all = append(all, s.Findings...); s.Branched {
+				all = append(all, g.follow(c, true).Findings...)
+			}
 		}
 	}
 	labels := map[string]string{} // by text, because many effects of a command have the same one

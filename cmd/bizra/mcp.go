@@ -56,6 +56,6 @@ func runMCP(cmd *cobra.Command, args []string) (err error) {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE, syscall.SIGHUP) // record the last results after the client has gone
 	g := attach.Open(cmd.Context(), os.Stderr)
 	err = mcp.Run(cmd.Context(), mcp.Options{Governor: g, Server: server, Name: cmp.Or(textFlag(cmd, "name"), mcp.DefaultName(address, args)),
-		Folder: folder, In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
+		Folder: folder, Bases: mcp.FoldersIn(args), In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
 	return errors.Join(err, g.Close(cmd.Context()))
 }

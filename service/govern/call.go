@@ -37,6 +37,7 @@ type Call struct {
 	Tool    string    // name of the tool; the guard knows common ones, such as "Bash"
 	Input   pci.Value // arguments of the tool; see [ParseInput]
 	Folder  string    // working directory; "" is the user's home folder
+	Bases   []string  // other folders from which the tool may resolve a relative path
 	CanAsk  bool      // the door can ask a person now, and runs the call only if they agree
 
 	Declared   *guard.Declaration // what the developer says about the tool; may be nil. An entry in the home's tools.yaml replaces it

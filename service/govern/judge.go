@@ -103,7 +103,7 @@ func (m Machine) call(c *Call) guard.Call {
 }
 
 func toolCall(c *Call, home, project string) guard.Call {
-	return guard.Call{Tool: c.Tool, Input: argumentsOf(c.Input), Dir: cmp.Or(c.Folder, home), Home: home, Project: project, Declared: c.Declared, Writes: c.Writes}
+	return guard.Call{Tool: c.Tool, Input: argumentsOf(c.Input), Dir: cmp.Or(c.Folder, home), Bases: c.Bases, Home: home, Project: project, Declared: c.Declared, Writes: c.Writes}
 }
 
 // argumentsOf returns the arguments of a tool call. Without any, it returns nil. An input that is not an object, such as a bare

@@ -75,7 +75,7 @@ func (p *proxy) decide(ctx context.Context, r *request) (*call, []byte) {
 	if input.Kind() == pci.NullKind {
 		input, _ = govern.ParseInput([]byte("{}")) // as a hook reports it
 	}
-	c := &call{Call: govern.Call{Agent: agent, Session: p.session, Tool: p.prefix + name, Input: input, Folder: p.Folder, Event: govern.EventMCP}}
+	c := &call{Call: govern.Call{Agent: agent, Session: p.session, Tool: p.prefix + name, Input: input, Folder: p.Folder, Bases: p.Bases, Event: govern.EventMCP}}
 	ours, asked := r.params.At("inputResponses").Get(question)
 	if state.Kind() != pci.NullKind || has(r.params, "inputResponses") {
 		p.mu.Lock()

@@ -75,6 +75,24 @@ func Command(args []string, stderr io.Writer) Server {
 	}
 }
 
+// FoldersIn returns the existing folders that a server's command names, also as in --root=~/notes. The server may resolve a relative path
+// from any of them.
+func FoldersIn(args []string) (folders []string) {
+	for _, arg := range args {
+		if strings.HasPrefix(arg, "-") {
+			_, arg, _ = strings.Cut(arg, "=")
+		}
+		if strings.HasPrefix(arg+"/", "~/") { // no shell has replaced it, but servers do
+			arg = os.Getenv("HOME") + arg[1:]
+		}
+		folder, _ := filepath.Abs(arg) // "" after an error
+		if info, err := os.Stat(folder); arg != "" && err == nil && info.IsDir() {
+			folders = append(folders, folder)
+		}
+	}
+	return folders
+}
+
 var (
 	launcher  = regexp.MustCompile(`^-|=|://|^[A-Z_]+$|(^|/)(npx|bunx?|pnpm|dlx|node|deno|uvx?|pipx|python[0-9.]*|docker|podman|go|run|env)$`)
 	notInName = regexp.MustCompile(`[^A-Za-z0-9-]+`)

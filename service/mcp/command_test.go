@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -83,5 +84,18 @@ func TestAServerCannotTakeThePrefixOfAnother(t *testing.T) {
 		if got := toolPrefix(server); got != want {
 			t.Errorf("%s: %q, want %q", server, got, want)
 		}
+	}
+}
+
+func TestFoldersIn(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	t.Chdir(home)
+	if err := os.Mkdir("notes", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	got := FoldersIn([]string{"/bin/sh", "-y", "", "missing", "~", "--root=~/notes", "notes", "/"})
+	if want := []string{home, home + "/notes", home + "/notes", "/"}; !slices.Equal(got, want) {
+		t.Errorf("the folders are %q, want %q", got, want)
 	}
 }

@@ -21,7 +21,7 @@ func noError(t *testing.T, err error) {
 }
 
 // governed starts a session with a real governor and region. approve signs one use of the call that an answer names.
-func governed(t *testing.T) (s *session, results func() string, approve func(answer string)) {
+func governed(t *testing.T, bases ...string) (s *session, results func() string, approve func(answer string)) {
 	t.Helper()
 	n, err := testnode.Start(t.Context(), testfed.Lenient)
 	noError(t, err)
@@ -29,7 +29,7 @@ func governed(t *testing.T) (s *session, results func() string, approve func(ans
 	g, err := govern.Open(t.TempDir() + "/home")
 	noError(t, err)
 	noError(t, g.Configure(func(c *govern.Config) { c.Nodes = []string{n.URL} }))
-	s = start(t, g, nil)
+	s = start(t, g, nil, bases...)
 	results = func() (all string) {
 		noError(t, s.end())
 		for r, err := range g.Records() {
@@ -99,4 +99,14 @@ func TestHintsDoNotWeakenTheGuard(t *testing.T) {
 	s.send(toolCall(1, "query", `{"sql":"DROP TABLE orders","dry_run":true}`))
 	s.expect(s.client, `"isError":true`, "The rule")
 	s.up(toolCall(1, "query", `{"sql":"SELECT 1"}`))
+}
+
+func TestARelativePathIsJudgedFromTheServersFolders(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	s, _, _ := governed(t, home)
+	s.send(toolCall(1, "write_file", `{"path":".bashrc","content":"true"}`))
+	s.expect(s.client, `"isError":true`, "bizra approve")
+	s.up(toolCall(2, "read_file", `{"path":"notes.txt"}`))
+	s.down(response(2, "{}"))
 }

@@ -67,7 +67,7 @@ type session struct {
 }
 
 // start runs a proxy. A nil governor is [rules], and a nil server is played by the test.
-func start(t *testing.T, g Governor, server Server) *session {
+func start(t *testing.T, g Governor, server Server, bases ...string) *session {
 	t.Helper()
 	s := &session{T: t, client: make(lines, 4*requestsMax), server: make(lines, 4*requestsMax), log: make(lines, 4*requestsMax), pages: []string{`{"tools":[]}`}, ended: make(chan error, 1)}
 	ready := make(chan struct{})
@@ -83,7 +83,7 @@ func start(t *testing.T, g Governor, server Server) *session {
 	}
 	in, out := io.Pipe()
 	s.in = out
-	o := Options{Governor: cmp.Or(g, Governor(&s.rules)), Server: server, Name: "shop", Folder: t.TempDir(), In: in, Out: s.client, Err: s.log}
+	o := Options{Governor: cmp.Or(g, Governor(&s.rules)), Server: server, Name: "shop", Folder: t.TempDir(), Bases: bases, In: in, Out: s.client, Err: s.log}
 	go func() { s.ended <- Run(t.Context(), o); close(s.ended) }()
 	t.Cleanup(func() { _ = s.end() })
 	<-ready

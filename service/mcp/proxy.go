@@ -48,6 +48,7 @@ type Options struct {
 	Server   Server
 	Name     string    // of the server; the rules see a tool as mcp__NAME__TOOL
 	Folder   string    // working directory
+	Bases    []string  // see [FoldersIn]
 	In       io.Reader // from the client
 	Out, Err io.Writer // to the client, and to its log
 }
