@@ -12,13 +12,13 @@ import (
 
 func TestDurationsTakeDaysAndListsTakeCommas(t *testing.T) {
 	node, _, _ := newRootCommand().Find([]string{"node"})
-	if err := node.ParseFlags([]string{"--anchor-interval=2d", "--join=a,b", "--join=c", "--listen=", "--oidc-role=reader=dn=a,b"}); err != nil {
+	if err := node.ParseFlags([]string{"--anchor-interval=2d", "--join=a,b", "--join=c", "--parent=d,e", "--listen=", "--oidc-role=reader=dn=a,b"}); err != nil {
 		t.Fatal(err)
 	}
 	if got := durationFlag(node, "anchor-interval"); got != 48*time.Hour {
 		t.Errorf("2d is %v", got)
 	}
-	for name, want := range map[string][]string{"join": {"a", "b", "c"}, "listen": {""}, "oidc-role": {"reader=dn=a,b"}} {
+	for name, want := range map[string][]string{"join": {"a", "b", "c"}, "parent": {"d", "e"}, "listen": {""}, "oidc-role": {"reader=dn=a,b"}} {
 		if got := listFlag(node, name); !slices.Equal(got, want) {
 			t.Errorf("--%s is %q, want %q", name, got, want)
 		}

@@ -8,8 +8,6 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/bizra/bizra/p2p"
 )
 
 // TestComposeOptions checks that the containers of deploy/compose.yaml start nodes with valid options. make check-chart checks the file's form.
@@ -61,15 +59,6 @@ func FuzzSettings(f *testing.F) {
 }
 
 // TestSettle checks the order of the sources, and what is suggested for an unknown option.
-func TestAddressesAreSeparatedByCommas(t *testing.T) {
-	given := NewOptions()
-	node := "/ip4/127.0.0.1/tcp/1/p2p/" + p2p.PeerID([32]byte{1}).String()
-	err := given.Flags().Parse([]string{"--join", node + "," + node, "--parent", "https://a,https://b", "--parent", "https://c"})
-	if cfg, err2 := given.Config(); err != nil || err2 != nil || len(cfg.Join) != 2 || len(cfg.Parent.URLs) != 3 {
-		t.Errorf("got %q and %q, want two peers and three URLs: %v", cfg.Join, cfg.Parent.URLs, errors.Join(err, err2))
-	}
-}
-
 func TestSettle(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node.yaml")
 	given := NewOptions()
