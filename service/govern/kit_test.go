@@ -159,10 +159,16 @@ type recordedProof struct {
 	data                      map[string]any
 }
 
-// ledger reads every proof of a region, in order, with its data.
+// ledger reads every proof of a region with its data, one session after the other. The submitter keeps the order only within a session,
+// so on a slow machine the entries of two sessions alternate.
 func ledger(t testing.TB, n *testnode.Node) []recordedProof {
 	t.Helper()
 	proofs, _ := ledgerFrom(t, n, 0)
+	first := map[string]int{}
+	for i, p := range slices.Backward(proofs) {
+		first[p.session] = i
+	}
+	slices.SortStableFunc(proofs, func(a, b recordedProof) int { return first[a.session] - first[b.session] })
 	return proofs
 }
 
