@@ -198,6 +198,21 @@ func TestApprove(t *testing.T) {
 	}
 }
 
+func TestAMemoryForATeamNeedsThePassphrase(t *testing.T) {
+	t.Parallel()
+	const text = "Deploy only on weekdays."
+	u := upWithApprover(t)
+	add := []string{"memory", "add", text, "--scope", "team:shop"}
+	if screen, code := u.terminal([][2]string{{"passphrase of", "wrong horse"}}, add...); code != 1 || !strings.Contains(screen, "the passphrase is wrong") {
+		t.Errorf("with a wrong passphrase: exit %d, want 1; the screen:\n%s", code, screen)
+	}
+	u.says(0, "^no memory found", "memory")
+	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, add...); code != 0 || !strings.Contains(screen, text) || !strings.Contains(screen, "remembered") {
+		t.Errorf("exit %d, want 0, the text that is signed and that it is stored; the screen:\n%s", code, screen)
+	}
+	u.says(0, "team:shop .*\n +"+text, "memory")
+}
+
 // TestApproveInTheBrowser decides about calls with the requests that a browser sends to `bizra open`.
 func TestApproveInTheBrowser(t *testing.T) {
 	t.Parallel()
@@ -228,6 +243,16 @@ func TestApproveInTheBrowser(t *testing.T) {
 		}
 		if u.passes(reset) != c.passes {
 			t.Errorf("after %s, the call passes: %v", c.what, !c.passes)
+		}
+	}
+	u.writeBackends("backends:\n  gpu: {tier: edge, url: 'http://127.0.0.1:1'}\n")
+	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "hook", "sign"); code != 0 {
+		t.Fatalf("bizra hook sign: exit %d, the screen:\n%s", code, screen)
+	}
+	b = newBrowser(t, u.open())
+	for path, want := range map[string]string{"/activity": reset, "/activity/" + id: "This attempt did not run", "/models": "connection refused"} {
+		if status, text := b.read(b.Get(b.pages + path)); status != http.StatusOK || !strings.Contains(text, want) {
+			t.Errorf("%s: %d, want a page with %q: %s", path, status, want, text)
 		}
 	}
 }

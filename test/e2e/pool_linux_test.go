@@ -19,28 +19,6 @@ import (
 	"github.com/bizra/bizra/service/pool/receipt"
 )
 
-// standInModel serves the model "m". If a request says "hold", it sends one word and waits for release.
-func standInModel(t *testing.T, release <-chan struct{}) string {
-	t.Helper()
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/models", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"data":[{"id":"m"}]}`) })
-	mux.HandleFunc("POST /v1/chat/completions", func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body)
-		w.Header().Set("Content-Type", "text/event-stream")
-		fmt.Fprint(w, `data: {"choices":[{"index":0,"delta":{"content":"Paris"}}]}`+"\n\n")
-		if _ = http.NewResponseController(w).Flush(); strings.Contains(string(body), "hold") {
-			select {
-			case <-release:
-			case <-r.Context().Done():
-			}
-		}
-		fmt.Fprint(w, `data: {"choices":[{"index":0,"delta":{},"finish_reason":"stop"}]}`+"\n\ndata: [DONE]\n\n")
-	})
-	s := httptest.NewServer(mux)
-	t.Cleanup(s.Close)
-	return s.URL
-}
-
 // poolUser creates a user and joins the region with it.
 func poolUser(t *testing.T, r *Region, name string) *user {
 	t.Helper()
@@ -105,9 +83,13 @@ func TestPoolOfPeers(t *testing.T) {
 	t.Parallel()
 	r := Found(t, Options{Voters: 1, Flags: []string{"--open-entries"}, Federation: []string{"--market-supply", "1000", "--market-resource", "inference=4@1"}})
 	voter, release := r.Voters[0], make(chan struct{})
-	backend := standInModel(t, release)
+	model := standInModel{weights: filepath.Join(t.TempDir(), "m.gguf"), release: release}
+	if err := os.WriteFile(model.weights, []byte("GGUF"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	provider, consumer := poolUser(t, r, "bob"), poolUser(t, r, "ada")
-	provider.writeBackends("backends:\n  here: {tier: edge, url: '" + backend + "'}\n")
+	provider.says(0, "^added here$", "models", "add", model.start(t, 0), "--name", "here", "--yes")
+	provider.says(0, `^edge +here +up +m +131072 +0/0 +sha256:b83633aa7853$`, "models")
 	printed := ""
 	for out := provider.start("models", "share", "m", "--listen", "/ip4/127.0.0.1/tcp/0"); !strings.Contains(printed, "weights:"); {
 		line, err := out.ReadString('\n')
@@ -140,27 +122,37 @@ func TestPoolOfPeers(t *testing.T) {
 	expect(ask("hello"), http.StatusTooManyRequests, "all units")
 	close(release)
 	_, proof := expect(first, http.StatusOK, "Paris")
-	expect(ask(strings.Repeat("long ", 20_000)), http.StatusOK, "Paris")
+	_, long := expect(ask(strings.Repeat("long ", 20_000)), http.StatusOK, "Paris")
 	if kept, _ := filepath.Glob(filepath.Join(consumer.home, ".bizra", "receipts", "*.json")); len(kept) != 1 {
 		t.Errorf("the files with long receipts are %v, want one", kept)
 	}
-	checkReceiptIsErasable(t, r, consumer, proof, prompt)
+	call := consumer.awaitAnswer(proof)
+	checkAudits(t, consumer, model, proof)
+	consumer.says(0, "long long", "models", "audit", long, "--print")
+	checkReceiptIsErasable(t, r, consumer, call, prompt)
+	consumer.says(1, "it was erased", "models", "audit", proof)
 
 	r.MustBizra("agent", "revoke", "ada.planner", "--operator-key", r.Operator, "--node", voter.Ready.HTTP)
 	expect(ask("hello"), http.StatusForbidden, "revoked")
 }
 
-// checkReceiptIsErasable finds a call's receipt in the region and erases it. The call's bundle has only the digest, and stays valid.
-func checkReceiptIsErasable(t *testing.T, r *Region, u *user, proof, prompt string) {
-	t.Helper()
+// awaitAnswer returns a call of a model, once the region has the proof of its answer.
+func (u *user) awaitAnswer(proof string) *client.Call {
+	u.t.Helper()
 	var call client.Call
-	Await(t, "wait until the region has the answer", func(context.Context) error {
+	Await(u.t, "wait until the region has the answer", func(context.Context) error {
 		out := u.must("log", "show", proof, "--json")
 		if err := json.Unmarshal([]byte(out), &call); err != nil || call.AnswerDigest == "" {
 			return fmt.Errorf("the call is %s", out)
 		}
 		return nil
 	})
+	return &call
+}
+
+// checkReceiptIsErasable finds a call's receipt in the region and erases it. The call's bundle has only the digest, and stays valid.
+func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *client.Call, prompt string) {
+	t.Helper()
 	region := r.Voters[0].Client()
 	texts, err := region.Texts(t.Context(), call.AnswerDigest, "")
 	if err != nil || len(texts) != 1 || receipt.Digest([]byte(texts[0].Text)) != call.Answered.Receipt {
@@ -178,7 +170,7 @@ func checkReceiptIsErasable(t *testing.T, r *Region, u *user, proof, prompt stri
 		return nil
 	})
 	bundle := filepath.Join(u.home, "answer.json")
-	u.must("bundle", "--call", proof, "--wait", "--out", bundle)
+	u.must("bundle", "--call", call.ID, "--wait", "--out", bundle)
 	u.must("verify", bundle, "--federation", r.Document)
 	text, _ := os.ReadFile(bundle) // ParseBundle refuses an empty text
 	b, err := certificate.ParseBundle(text)
