@@ -1,6 +1,7 @@
 package words_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -67,6 +68,25 @@ func TestDecisionAboutAnUnknownTool(t *testing.T) {
 	for decision, want := range map[string]string{wire.CallAllowed: "not judged", wire.CallStopped: "stopped"} {
 		if got := words.DecisionOf(&wire.Call{Decision: decision, Effects: []effect.Effect{effect.UnknownTool()}}); got != want {
 			t.Errorf("an unknown tool that was %s is shown as %q, want %q", decision, got, want)
+		}
+	}
+}
+
+// A story must not claim that a call ran, or that somebody signed, unless that is so.
+func TestStory(t *testing.T) {
+	for want, c := range map[string]wire.Call{
+		"This attempt did not run. The first attempt shows the answer.": {Decision: wire.CallAsked},
+		"and ada approved it. This attempt did not run":                 {Decision: wire.CallAsked, Approver: "key", ApprovedBy: "ada"},
+		"under a standing approval that ada signed":                     {Decision: wire.CallApproved, Standing: true, ApprovedBy: "ada"},
+		"reported, without a signature, that somebody approved it.":     {Decision: wire.CallApproved, Approver: wire.ApprovalClick},
+		"a person approved it. It failed after 1.5 s.":                  {Decision: wire.CallApproved, Result: "failed", TookMillis: 1500},
+		"did not stop it. A person refused it":                          {Decision: wire.CallObserved, Result: "refused"},
+		"did not ask before the call ran. Nobody reported how":          {Decision: wire.CallUnchecked, Result: "unknown"},
+		"nobody was asked. The agent’s program did not run it.":         {Result: "blocked"},
+		"The log of this machine was changed":                           {Changed: true},
+	} {
+		if got := words.Story(&c); !strings.Contains(got[0], want) {
+			t.Errorf("the story is %q, want it to say %q", got, want)
 		}
 	}
 }
