@@ -142,7 +142,11 @@ func TestApprovalEnds(t *testing.T) {
 		t.Helper()
 		sessions++
 		id := fmt.Sprint("s", sessions)
-		if rec := r.want(code, discard(alice, id, r.walk(alice, id, "active").Head, callID(call))); rec.Reason != reason {
+		step := discard(alice, id, r.walk(alice, id, "active").Head, callID(call))
+		if approved, err := r.view().Approved("alice", step.Payload.Data.AppendCanonical(nil), r.now); err != nil || approved != (code == pci.Success) {
+			t.Errorf("step %d, with call %d, is predicted as approved: %v, %v", sessions, call, approved, err)
+		}
+		if rec := r.want(code, step); rec.Reason != reason {
 			t.Errorf("step %d, with call %d, has the reason %q, want %q", sessions, call, rec.Reason, reason)
 		}
 	}

@@ -101,6 +101,23 @@ func TestChainWithADenialIsOneBatch(t *testing.T) {
 	r.checked()
 }
 
+// TestPagesOfALongHistory: a page has the right nodes wherever it begins and ends. Only every 64th node can be looked up.
+func TestPagesOfALongHistory(t *testing.T) {
+	r := newRig(t, testfed.New(1, 3))
+	c := openChain(r.registered("alice")).calls(70)
+	for _, env := range c.envs {
+		r.want(pci.Success, env)
+	}
+	for _, from := range []int{0, 54, 55, 63, 64, 118, 128, 135, 141} {
+		steps, err := r.view().History("s", int64(from), 10)
+		want := c.envs[from:min(from+10, len(c.envs))]
+		if err != nil || !slices.EqualFunc(steps, want, func(s fsm.Step, e *pci.Envelope) bool { return s.Hash.String() == headOf(e) }) {
+			t.Errorf("the page from node %d is %v, %v", from, steps, err)
+		}
+	}
+	r.checked()
+}
+
 func TestChainBranchesMergesAndRollsBack(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	a := r.registered("alice")

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -19,12 +20,21 @@ import (
 	"github.com/bizra/bizra/test/kit/testfed"
 )
 
-// TestCallsGoToTheReceiverOfLogs records a call at a node and waits for it at a receiver of OpenTelemetry logs.
+// traced sends each request as a part of one trace.
+type traced struct{ http.Transport }
+
+func (c *traced) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.Header.Set(trace.Header, "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
+	return c.Transport.RoundTrip(r)
+}
+
+// TestCallsGoToTheReceiverOfLogs records a call at a node and waits for it at a receiver of OpenTelemetry logs and traces.
 //
 //test:e2e
 func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 	t.Parallel()
-	got := make(chan string, 10)
+	got := make(chan string, 100)
 	receiver := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		z, err := gzip.NewReader(r.Body)
 		if err != nil {
@@ -39,13 +49,14 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 	}))
 	defer receiver.Close()
 	dir := testfed.New(1, 1, testfed.DefaultRules, testfed.Open).Home(t, "a", 0)
-	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Activity: filepath.Join(dir, home.FileActivity), Logs: otlp.Receiver{URL: receiver.URL}, Version: "test"})
+	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Activity: filepath.Join(dir, home.FileActivity), Logs: otlp.Receiver{URL: receiver.URL},
+		Traces: otlp.Receiver{URL: receiver.URL}, Version: "test"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer closeNode(t, n)
 	awaitReady(t, n)
-	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
+	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}, HTTPClient: &http.Client{Transport: new(traced)}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,14 +74,16 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 		func(context.Context) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	select {
-	case text := <-got:
-		for _, want := range []string{"gen_ai.agent.id", "ada.builder", "bizra.region", "run project code", "allowed", "done"} {
-			if !strings.Contains(text, want) {
-				t.Errorf("the receiver got %q, which does not have %s", text, want)
+	var all string
+	deadline := time.After(time.Minute)
+	for _, want := range []string{"gen_ai.agent.id", "ada.builder", "bizra.region", "run project code", "allowed", "done", "POST /v1/proofs", "seal", "certify"} {
+		for !strings.Contains(all, want) {
+			select {
+			case text := <-got:
+				all += text
+			case <-deadline:
+				t.Fatalf("the receiver got %q, which does not have %s", all, want)
 			}
 		}
-	case <-time.After(time.Minute):
-		t.Fatal("the receiver got nothing within a minute")
 	}
 }

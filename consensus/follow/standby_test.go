@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -164,6 +165,24 @@ func TestACopyThatCannotBeReadStandingBy(t *testing.T) {
 		if opened, discarded := s.disks.count("a"); opened != 2 || discarded != 0 {
 			t.Errorf("opened %d times, discarded %d times", opened, discarded)
 		}
+		s.close(t)
+	})
+}
+
+// TestAStandbyWhoseDiskFails checks that a standby says why it cannot be opened, tries less and less often, and catches up afterwards.
+func TestAStandbyWhoseDiskFails(t *testing.T) {
+	bubble(t, func(t *testing.T, n *mesh) {
+		s := newStanding(t, n)
+		s.disks.set(func() { s.disks.openErr["a"] = errors.New("too many open files") })
+		s.certified.Store(s.o.m.Size())
+		pass(10 * reopenMax)
+		st := s.copies.Of("a").Status()
+		if opened, _ := s.disks.count("a"); opened < 5 || opened > 40 || !strings.Contains(st.Error, "too many open files") {
+			t.Errorf("opened %d times, want 5 to 40; the status must have the cause: %+v", opened, st)
+		}
+		s.disks.set(func() { clear(s.disks.openErr) })
+		pass(2 * reopenMax)
+		copied(t, s.o, s.copies.Of("a"))
 		s.close(t)
 	})
 }

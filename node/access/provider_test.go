@@ -1,12 +1,14 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
+	"io"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -27,6 +29,7 @@ type fakeProvider struct {
 	down    atomic.Bool
 	askedOf atomic.Int64   // number of requests for its keys
 	claims  map[string]any // of the token for the next login
+	info    string         // the user data for the next login
 }
 
 func newFakeProvider(t *testing.T) *fakeProvider {
@@ -41,6 +44,15 @@ func newFakeProvider(t *testing.T) *fakeProvider {
 		switch {
 		case p.down.Load():
 			http.Error(w, "down", http.StatusBadGateway)
+		case r.URL.Path == "/.well-known/openid-configuration" && p.info != "":
+			_ = json.NewEncoder(w).Encode(map[string]any{"issuer": p.URL, "authorization_endpoint": p.URL + "/auth", "token_endpoint": p.URL + "/token",
+				"jwks_uri": p.URL + "/keys", "userinfo_endpoint": p.URL + "/info", "id_token_signing_alg_values_supported": []string{oidc.ES256}})
+		case r.URL.Path == "/info":
+			_, _ = io.WriteString(w, p.info)
+		case r.URL.Path == "/token" && r.FormValue("code") == "used":
+			w.Header().Set("Content-Type", "application/json")
+			w.WriteHeader(http.StatusBadRequest)
+			_, _ = io.WriteString(w, `{"error":"invalid_grant"}`)
 		case r.URL.Path == "/token":
 			w.Header().Set("Content-Type", "application/json")
 			_ = json.NewEncoder(w).Encode(map[string]any{"access_token": "a", "token_type": "Bearer", "id_token": p.sign(t, "k", p.claims)})
@@ -149,8 +161,9 @@ func TestWrongProviders(t *testing.T) {
 // TestLoginAtAProvider: a browser is only signed in by the response to its own request.
 func TestLoginAtAProvider(t *testing.T) {
 	p := newFakeProvider(t)
-	c := p.control(t)
-	h, err := NewLogin(c)
+	const usualInfo = `{"sub":"7"}`
+	p.info = usualInfo
+	h, err := NewLogin(p.control(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -167,15 +180,22 @@ func TestLoginAtAProvider(t *testing.T) {
 	for name, tt := range map[string]struct {
 		claims  map[string]any
 		state   string
+		back    url.Values // in the address to which the browser returns
+		info    string
 		without bool // the cookie
 		status  int
 	}{
-		"good":                   {status: http.StatusSeeOther},
-		"another state":          {state: "x", status: http.StatusForbidden},
-		"another browser":        {without: true, status: http.StatusForbidden},
-		"an old token":           {claims: map[string]any{"nonce": "old"}, status: http.StatusForbidden},
-		"a token for others":     {claims: map[string]any{"aud": "wiki"}, status: http.StatusForbidden},
-		"a person without roles": {claims: map[string]any{"email": "eve@example.org", "groups": "ops"}, status: http.StatusForbidden},
+		"good":                    {status: http.StatusSeeOther},
+		"another state":           {state: "x", status: http.StatusForbidden},
+		"another browser":         {without: true, status: http.StatusForbidden},
+		"an old token":            {claims: map[string]any{"nonce": "old"}, status: http.StatusForbidden},
+		"a token for others":      {claims: map[string]any{"aud": "wiki"}, status: http.StatusForbidden},
+		"a person without roles":  {claims: map[string]any{"email": "eve@example.org", "groups": "ops"}, status: http.StatusForbidden},
+		"a role in the user data": {claims: map[string]any{"email": "eve@example.org", "groups": "ops"}, info: `{"sub":"7","groups":["dev"]}`, status: http.StatusSeeOther},
+		"another user's data":     {info: `{"sub":"8"}`, status: http.StatusServiceUnavailable},
+		"a used code":             {back: url.Values{"code": {"used"}}, status: http.StatusForbidden},
+		"the provider refuses":    {back: url.Values{"code": nil, "error": {"access_denied"}}, status: http.StatusForbidden},
+		"the provider is busy":    {back: url.Values{"code": nil, "error": {"temporarily_unavailable"}}, status: http.StatusServiceUnavailable},
 	} {
 		res := visit(node+"/login/provider?next=/network", nil)
 		to, err := url.Parse(res.Header.Get("Location"))
@@ -185,6 +205,8 @@ func TestLoginAtAProvider(t *testing.T) {
 		p.claims = map[string]any{"nonce": to.Query().Get("nonce")}
 		maps.Copy(p.claims, tt.claims)
 		back := url.Values{"code": {"c"}, "state": {to.Query().Get("state") + tt.state}}
+		maps.Copy(back, tt.back)
+		p.info = cmp.Or(tt.info, usualInfo)
 		cookies := res.Cookies()
 		if tt.without {
 			cookies = nil
@@ -197,8 +219,5 @@ func TestLoginAtAProvider(t *testing.T) {
 		if res.StatusCode != tt.status || signedIn != (tt.status == http.StatusSeeOther) || signedIn && res.Header.Get("Location") != "/network" {
 			t.Errorf("%s: %s to %q, signed in: %v", name, res.Status, res.Header.Get("Location"), signedIn)
 		}
-	}
-	if res := visit(node+"/login/callback?error=access_denied", visit(node+"/login/provider", nil).Cookies()); res.StatusCode != http.StatusForbidden {
-		t.Errorf("the provider refuses: %s", res.Status)
 	}
 }

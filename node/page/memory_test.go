@@ -4,6 +4,7 @@ package page_test
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"net/url"
 	"strings"
@@ -31,6 +32,12 @@ func (m agentMemories) History(ctx context.Context, id string) (*client.MemoryHi
 
 func (m agentMemories) Forget(ctx context.Context, id string) error {
 	return m.region.Forget(ctx, id, m.me)
+}
+
+type unforgettable struct{ agentMemories }
+
+func (unforgettable) Forget(context.Context, string) error {
+	return errors.New("another owner stored it")
 }
 
 // post sends a form from a page of this site, or of another one, and returns the page that answers.
@@ -84,6 +91,8 @@ func TestMemoryPage(t *testing.T) {
 	laptop.get(forget, http.StatusNotFound)
 	expectWords(t, node.get("/memory/"+id, http.StatusOK), "Postgres 17", "bizra memory forget "+id[:12])
 	expectWords(t, laptop.get("/memory/"+id+"?step=forget", http.StatusOK), "and its earlier versions for everybody")
+	other := newSite(t, func(c *page.Config) { c.Region, c.Memories = a.region, unforgettable{m} })
+	expectWords(t, other.post(forget, "same-origin", "", http.StatusUnprocessableEntity), "Another owner stored it", "Postgres 17")
 	laptop.post(forget, "same-origin", "", http.StatusSeeOther)
 	for _, s := range []*site{laptop, node} {
 		text := s.get("/memory/"+id, http.StatusOK)

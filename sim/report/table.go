@@ -221,7 +221,7 @@ func (t *table) checks(r *Report) {
 	for i, f := range r.Faults {
 		effect := "took no effect"
 		if f.TookEffect {
-			effect = sprintf("took effect %d times", f.Count)
+			effect = "took effect " + count(f.Count, "time")
 		}
 		t.wrap(label(i, "faults"), fmt.Sprintf("%s, from %s to %s: %s", f.Name, duration(f.From), duration(f.Until), effect))
 	}

@@ -1,11 +1,15 @@
 package otlp
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"slices"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/internal/trace"
@@ -51,4 +55,43 @@ func TestTracesWait(t *testing.T) {
 	if _, err := NewTraceExporter(record, Config{Receiver: Receiver{URL: "collector:4318"}}); err == nil {
 		t.Error("an address without http:// is accepted")
 	}
+}
+
+// inMemory answers requests without a connection, so that virtual time can pass.
+type inMemory http.HandlerFunc
+
+func (h inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	h(w, r)
+	return w.Result(), nil
+}
+
+// TestTracesOutlastAnOutage: the exporter waits as long as the receiver asks, warns once, and then sends the span that waited.
+func TestTracesOutlastAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		record := new(trace.Recorder)
+		e, err := NewTraceExporter(record, Config{Receiver: Receiver{URL: "http://collector"}, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var asked []time.Duration
+		began := time.Now()
+		e.to.client.Transport = inMemory(func(w http.ResponseWriter, _ *http.Request) {
+			if asked = append(asked, time.Since(began)); len(asked) < 3 {
+				w.Header().Set("Retry-After", "20")
+				w.WriteHeader(http.StatusServiceUnavailable)
+			}
+		})
+		record.Step(trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"), "commit", began, began)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		e.Run(ctx)
+		if want := []time.Duration{interval, interval + 20*time.Second, interval + 40*time.Second}; !slices.Equal(asked, want) || check.Count(t, e.sent) != 1 {
+			t.Errorf("requests after %v, want %v; %v spans were sent, want 1", asked, want, check.Count(t, e.sent))
+		}
+		if strings.Count(log.String(), "does not accept") != 1 {
+			t.Errorf("want one warning:\n%s", &log)
+		}
+	})
 }

@@ -2,6 +2,7 @@ package witness
 
 import (
 	"bytes"
+	"context"
 	"crypto/ed25519"
 	"fmt"
 	"io"
@@ -12,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/note"
@@ -207,6 +210,38 @@ func TestWitnessFails(t *testing.T) {
 	s.answer, w.all[0].known = nil, 0
 	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(seal.Body())) != 1 {
 		t.Errorf("afterwards: %v", err)
+	}
+}
+
+// RoundTrip answers without a connection, so that virtual time can pass.
+func (s *fakeWitness) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	s.ServeHTTP(w, r)
+	return w.Result(), nil
+}
+
+// TestWitnessComesBack: a witness that is down is asked once a minute and causes one warning. When it is back, it cosigns.
+func TestWitnessComesBack(t *testing.T) {
+	r, s, w := watched(t)
+	r.Session("alice", "s1")
+	seal := certified(t, r)
+	var log strings.Builder
+	w.http.Transport, w.log = s, slog.New(slog.NewTextHandler(&log, nil))
+	synctest.Test(t, func(t *testing.T) {
+		back := time.Now().Add(time.Hour)
+		s.answer = func(w http.ResponseWriter) bool {
+			down := time.Now().Before(back)
+			if down {
+				w.WriteHeader(http.StatusBadGateway)
+			}
+			return down
+		}
+		ctx, cancel := context.WithDeadline(t.Context(), back.Add(pauseMax+time.Millisecond))
+		defer cancel()
+		w.Run(ctx)
+	})
+	if lines := w.Lines(seal.Body()); len(lines) != 1 || s.requests < 60 || s.requests > 70 || strings.Count(log.String(), "does not cosign") != 1 {
+		t.Errorf("%d signatures after %d requests, want 1 after 60 to 70, and one warning:\n%s", len(lines), s.requests, &log)
 	}
 }
 

@@ -44,6 +44,7 @@ type rig struct {
 	alter  func(t tlog.Tile, data []byte) []byte // changes a tile, as a dishonest node would; nil: no change
 	text   string                                // what a dishonest node gives as each text; "": the text
 	note   func(note []byte) []byte              // the same for the checkpoint
+	stuck  bool                                  // a dishonest node's list of texts never ends
 }
 
 var errCut = errors.New("the connection was cut")
@@ -104,6 +105,12 @@ func (r *rig) EntryTexts(ctx context.Context, from int64, token string) (*client
 	page, err := r.Client.EntryTexts(ctx, from, token)
 	for i := range page.Texts {
 		page.Texts[i].Text = cmp.Or(r.text, page.Texts[i].Text)
+	}
+	if i := slices.IndexFunc(page.Texts, func(t client.EntryText) bool { return t.Index > page.Texts[0].Index }); i > 0 {
+		page.Texts, page.Next = page.Texts[:i], &page.Texts[i].Index // as if each entry's texts filled a page
+	}
+	if r.stuck {
+		page.Next = &from
 	}
 	return page, err
 }
@@ -437,7 +444,9 @@ func TestTextsInABackup(t *testing.T) {
 	say("first", "Ada asked for it")
 	r.text = "Eva asked for it"
 	r.fails(r.config(), audit.ErrNotValid, "does not have the digest")
-	r.text = ""
+	r.text, r.stuck = "", true
+	r.fails(r.config(), audit.ErrNotValid, "listed texts from entry 0 on")
+	r.stuck = false
 	r.run()
 	say("second", "Bob asked for it")
 	r.run()

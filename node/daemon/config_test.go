@@ -1,0 +1,33 @@
+package daemon
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// TestOptionsForOutsideServices: each option reaches the configuration, or its error says what is wrong.
+func TestOptionsForOutsideServices(t *testing.T) {
+	for line, want := range map[string]string{
+		"--witness w+01+AQ===https://w.example/a=b":     "[{w+01+AQ== https://w.example/a=b}]",
+		"--witness https://w.example":                   "it must be KEY=URL",
+		"--otlp-traces http://traces:4318":              "traces to http://traces:4318",
+		"--otlp-traces traces:4318":                     "--otlp-traces: the receiver must be a URL",
+		"--otlp-logs http://logs:4318":                  "logs to http://logs:4318",
+		"--otlp-logs logs:4318":                         "--otlp-logs: the receiver must be a URL",
+		"--otlp-logs http://logs:4318 --activity=false": "do not use --activity=false",
+	} {
+		o := NewOptions()
+		if err := o.Flags().Parse(append(strings.Fields(line), "--home", t.TempDir())); err != nil {
+			t.Fatal(err)
+		}
+		cfg, err := o.Config()
+		got := fmt.Sprintf("%v, traces to %s, logs to %s", cfg.Witnesses, cfg.Traces.URL, cfg.Logs.URL)
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%s gives %q, want %q", line, got, want)
+		}
+	}
+}
