@@ -9,6 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -117,6 +118,30 @@ func (w *World) local(region string) (local int) {
 		}
 	}
 	return local
+}
+
+// A voter that has missed more than the leader's log holds gets the state as a snapshot, and survives the next power failure.
+func TestAVoterCatchesUpFromASnapshot(t *testing.T) {
+	shortLog := func(_ *Node, c *node.Config) { c.Raft.SnapshotEntries, c.Raft.TrailingEntries = 8, 4 }
+	bubble(t, func(c *Config) { c.Regions, c.configure = 1, shortLog }, func(t *testing.T, w *World) {
+		late := w.Voters("a")[2]
+		for _, missed := range []int{40, 1} {
+			if err := late.Crash(); err != nil {
+				t.Fatal(err)
+			}
+			w.submit(t, "a", missed)
+			w.quiet(t, time.Minute)
+			if err := late.Start(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
+		}
+		late.disk.mu.Lock()
+		defer late.disk.mu.Unlock()
+		if late.disk.received == 0 {
+			t.Error("it received no snapshot")
+		}
+	})
 }
 
 // An isolated region continues, reports that it is isolated, and is attested once it is reachable again. The others do not wait.

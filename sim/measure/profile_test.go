@@ -1,0 +1,30 @@
+package measure
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/bizra/bizra/sim"
+)
+
+func TestProfiles(t *testing.T) {
+	p := &Profiles{Prefix: filepath.Join(t.TempDir(), "p")}
+	for _, phase := range []string{sim.PhaseFound, sim.PhaseFound, sim.PhaseLive} {
+		if err := p.Saw(phase); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := p.End(); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"cpu-founding", "cpu-catching-up", "heap", "goroutine"} {
+		if text, err := os.ReadFile(p.Prefix + "-" + name + ".pprof"); err != nil || len(text) == 0 {
+			t.Errorf("the profile %s has %d bytes: %v", name, len(text), err)
+		}
+	}
+	lost := &Profiles{Prefix: filepath.Join(p.Prefix, "no", "folder")}
+	if lost.Saw(sim.PhaseFound) == nil {
+		t.Error("no error for a folder that does not exist")
+	}
+}
