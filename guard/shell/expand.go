@@ -246,19 +246,17 @@ func (e *expansion) part(p syntax.WordPart, quoted bool) {
 
 // parameter expands ${…}.
 func (s *Shell) parameter(p *syntax.ParamExp) []string {
-	if p.Param == nil {
-		if p.NestedParam == nil {
-			return nil
+	name, values, set := "", []string(nil), false // zsh allows ${:-word}
+	if p.Param != nil {
+		if name = p.Param.Value; p.Excl && p.Names == 0 {
+			name = s.Get(name)
 		}
+		values, set = s.lookup(name)
+	} else if p.NestedParam != nil {
 		e := expansion{s: s}
 		e.part(p.NestedParam, true)
-		return []string{e.field.String()}
+		values, set = []string{e.field.String()}, true
 	}
-	name := p.Param.Value
-	if p.Excl && p.Names == 0 {
-		name = s.Get(name)
-	}
-	values, set := s.lookup(name)
 	switch w, literal := p.Index.(*syntax.Word); {
 	case isAll(p.Index) || name == "@" || name == "*":
 	case literal:

@@ -39,6 +39,7 @@ func TestScript(t *testing.T) {
 		`a {b,c}d {1..3}`:     "a|bd|cd|1|2|3",
 		`r$'\155' x`:          "rm|x",
 		`a ${x:-b} ${HOME%/*} ${HOME##*/} ${HOME:0:1}`: "a|b|/home|ada|/",
+		`a ${${HOME%/*}#/} ${${:-build}/build/$HOME}`:  "a|home|/home/ada", // zsh
 		`a $unset`:             "a|$unset",
 		`a $(say b c)`:         "a|b|c",
 		`say b | in`:           "in b",
