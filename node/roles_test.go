@@ -4,11 +4,14 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -68,7 +71,11 @@ func TestRolesOverLibp2p(t *testing.T) {
 		t.Fatal(err)
 	}
 	voter := start(cfg)
-	member, err := client.New(client.Config{URLs: []string{start(Config{Home: memberHome(t, fed), Join: voter.Addresses()}).HTTPAddress()}})
+	bare := memberHome(t, fed)
+	if err := os.Remove(filepath.Join(bare, home.FileDocument)); err != nil { // the member gets it from the voter
+		t.Fatal(err)
+	}
+	member, err := client.New(client.Config{URLs: []string{start(Config{Home: bare, Join: voter.Addresses()}).HTTPAddress()}})
 	if err != nil {
 		t.Fatal(err)
 	}

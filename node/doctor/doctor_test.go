@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/bizra/bizra/sdk/go/client"
 )
 
 // TestDoctorOfACertificate checks certificates that have expired or will expire soon.
@@ -35,5 +37,15 @@ func TestDoctorOfACertificate(t *testing.T) {
 		if f.State != c.state || !strings.Contains(f.Text, c.says) || (f.Do == "") != (c.state == OK) || (leaf == nil) != (c.err != nil) {
 			t.Errorf("%s: %+v, want %s, %q, and what to do", name, f, c.state, c.says)
 		}
+	}
+}
+
+// TestDoctorNamesOtherVersions: during an upgrade, the operator sees which nodes of the region are left.
+func TestDoctorNamesOtherVersions(t *testing.T) {
+	var c checker
+	c.versions(&client.Status{Node: "eu-1", Region: "eu", Program: "v2"}, &client.Peers{Peers: []client.Peer{
+		{PeerID: "2", Name: "eu-2", Region: "eu", Version: "v1"}, {PeerID: "3", Name: "eu-3", Region: "eu", Version: "v2"}, {PeerID: "4", Name: "us-1", Region: "us", Version: "v0"}}})
+	if len(c.findings) != 1 || c.findings[0].State != Warning || c.findings[0].Text != "eu-1, eu-3: v2; eu-2: v1" {
+		t.Errorf("the findings are %+v", c.findings)
 	}
 }
