@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -215,5 +216,23 @@ func askEverything(t *testing.T, log *calllog.Log) {
 	}
 	if _, err := log.Get(ctx, "zzzzzzzz"); !errors.Is(err, client.ErrNotFound) {
 		t.Errorf("for an unknown id, the error is %v, want %v", err, client.ErrNotFound)
+	}
+}
+
+func TestALongLogIsMovedAside(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "service.log")
+	log, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	for _, text := range []string{strings.Repeat("a", logBytesMax-1), "b", "next"} {
+		if _, err := log.WriteString(text); err != nil || shortenLog(path) != nil {
+			t.Fatalf("the log cannot be written (%v) or shortened", err)
+		}
+	}
+	now, _ := os.ReadFile(path)
+	if old, _ := os.ReadFile(path + ".1"); string(now) != "next" || len(old) != logBytesMax {
+		t.Errorf("the log has %.20q and the old one %d bytes, want only the next line and %d", now, len(old), logBytesMax)
 	}
 }

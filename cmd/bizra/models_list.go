@@ -99,7 +99,7 @@ func (s *shownModels) writeTo(w io.Writer) {
 	if s.Spending != nil {
 		for _, o := range s.Spending.Owners {
 			if len(o.Days) > 0 && strings.HasPrefix(o.Days[0].Day.String(), time.Now().UTC().Format(time.DateOnly)) {
-				line("today", "%s tokens and $%s, by %s", words.Number(o.Days[0].Spent.Tokens), credits(o.Days[0].Spent.Cost),
+				line("today", "%s and $%s, by %s", words.Count(o.Days[0].Spent.Tokens, "token", "tokens"), credits(o.Days[0].Spent.Cost),
 					strings.Replace(o.Owner, ":self-registered", "the agents that registered themselves", 1))
 			}
 		}

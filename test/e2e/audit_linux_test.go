@@ -82,7 +82,7 @@ func (m standInModel) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // checkAudits audits the answer of a peer with llama.cpp in several set-ups, before and after a calibration.
 func checkAudits(t *testing.T, u *user, m standInModel, proof string) {
 	t.Helper()
-	u.says(0, `^model +m at bob, tier pool(?s:.*)^tokens +1 in, 5 out(?s:.*)^receipt +sha256:(?s:.*)^request +bizra hook open `, "log", "show", proof)
+	u.says(0, `^model +m at bob, tier pool(?s:.*)^tokens +1 in, 5 out(?s:.*)^receipt +sha256:`, "log", "show", proof)
 	same, near, far := m.start(t, 0), m.start(t, 0.01), m.start(t, 0.5)
 	out := u.says(0, `^verdict +exact(?s:.*)^compared +5 of 5 tokens`, "models", "audit", proof, "--backend", same)
 	record := strings.Fields(regexp.MustCompile(`log show \w+`).FindString(out))

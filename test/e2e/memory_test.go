@@ -3,9 +3,12 @@ package e2e
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -185,4 +188,39 @@ func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
 	})
 	r.Voters[2].AwaitReady()
 	r.expect(r.ada, "", kept.ID)
+}
+
+// TestALaptopFindsMemoriesByMeaning uses a model of embeddings for which all texts mean the same.
+func TestALaptopFindsMemoriesByMeaning(t *testing.T) {
+	t.Parallel()
+	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var q struct {
+			Model string
+			Input []string
+		}
+		if json.NewDecoder(r.Body).Decode(&q) != nil || q.Model != "small" || r.URL.Path != "/v1/embeddings" {
+			http.NotFound(w, r)
+			return
+		}
+		var data []any
+		for i := range q.Input {
+			data = append(data, map[string]any{"index": i, "embedding": []float64{0.6, 0.8}})
+		}
+		_ = json.NewEncoder(w).Encode(map[string]any{"data": data})
+	}))
+	t.Cleanup(backend.Close)
+	u := newUser(t)
+	u.placePrograms(filepath.Join(u.home, ".bizra", "bin"))
+	config := "backends:\n  here: {tier: edge, url: '" + backend.URL + "'}\nembeddings: here/small\n"
+	if err := os.WriteFile(filepath.Join(u.home, ".bizra", "models.yaml"), []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	u.up()
+	u.must("memory", "add", "The tests need Postgres.")
+	Await(t, "wait until a search without a common word finds the memory", func(context.Context) error {
+		if out := u.must("memory", "database"); !strings.Contains(out, "Postgres") {
+			return errors.New(out)
+		}
+		return nil
+	})
 }

@@ -35,6 +35,10 @@ func (u *user) writeBackends(text string) {
 	}
 }
 
+func chatRequest(prompt string) string {
+	return `{"model":"m","stream":true,"messages":[{"role":"user","content":"` + prompt + `"}]}`
+}
+
 // usePeer adds what `bizra models share` prints to the user's backends. It returns a function that asks the model through the gateway.
 func (u *user) usePeer(printed string) (ask func(prompt string) *http.Response) {
 	u.t.Helper()
@@ -53,8 +57,7 @@ func (u *user) usePeer(printed string) (ask func(prompt string) *http.Response) 
 		u.t.Helper()
 		ctx, cancel := context.WithTimeout(u.t.Context(), Patience)
 		u.t.Cleanup(cancel)
-		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, gateway.URL+"/v1/chat/completions",
-			strings.NewReader(`{"model":"m","stream":true,"messages":[{"role":"user","content":"`+prompt+`"}]}`))
+		r, _ := http.NewRequestWithContext(ctx, http.MethodPost, gateway.URL+"/v1/chat/completions", strings.NewReader(chatRequest(prompt)))
 		r.Header.Set("Authorization", "Bearer "+gateway.Token)
 		answer, err := http.DefaultClient.Do(r)
 		if err != nil {
@@ -121,12 +124,14 @@ func TestPoolOfPeers(t *testing.T) {
 	first := ask(prompt)
 	expect(ask("hello"), http.StatusTooManyRequests, "all units")
 	close(release)
-	_, proof := expect(first, http.StatusOK, "Paris")
+	answer, proof := expect(first, http.StatusOK, "Paris")
 	_, long := expect(ask(strings.Repeat("long ", 20_000)), http.StatusOK, "Paris")
 	if kept, _ := filepath.Glob(filepath.Join(consumer.home, ".bizra", "receipts", "*.json")); len(kept) != 1 {
 		t.Errorf("the files with long receipts are %v, want one", kept)
 	}
 	call := consumer.awaitAnswer(proof)
+	checkDigestsOpen(t, consumer, proof, map[string]string{"request.json": chatRequest(prompt), "answer.txt": answer})
+	consumer.says(0, `^pool +bob +up +m `, "models")
 	checkAudits(t, consumer, model, proof)
 	consumer.says(0, "long long", "models", "audit", long, "--print")
 	checkReceiptIsErasable(t, r, consumer, call, prompt)
@@ -148,6 +153,25 @@ func (u *user) awaitAnswer(proof string) *client.Call {
 		return nil
 	})
 	return &call
+}
+
+// checkDigestsOpen runs the commands that `bizra log show` suggests for a model's call, with the right files and with changed ones.
+func checkDigestsOpen(t *testing.T, u *user, proof string, files map[string]string) {
+	t.Helper()
+	shown := u.must("log", "show", proof)
+	for name, right := range files {
+		args := strings.Fields(regexp.MustCompile(`hook open \w+ --digest \w+ < ` + name).FindString(shown))
+		if len(args) == 0 {
+			t.Fatalf("there is no command for %s in\n%s", name, shown)
+		}
+		for _, text := range []string{right, strings.NewReplacer("France", "Spain", "Paris", "Madrid").Replace(right)} {
+			c := u.command(t.Context(), u.program, args[:len(args)-2]...)
+			c.Stdin = strings.NewReader(text)
+			if out, err := c.CombinedOutput(); (err == nil) != (text == right) {
+				t.Errorf("bizra %v with %.200q: %v, %s; want that only the right text passes", args, text, err, out)
+			}
+		}
+	}
 }
 
 // checkReceiptIsErasable finds a call's receipt in the region and erases it. The call's bundle has only the digest, and stays valid.
