@@ -39,7 +39,7 @@ func (e *erased) has(f *frame) bool {
 		f.session == "" && f.entry < e.memories[fsm.MemoryText{Author: f.agent, Text: f.sum}]
 }
 
-// spares reports whether nothing is to be erased in a segment with these [segment.sums]. Only for memories can they tell.
+// spares reports whether a segment with these [segment.sums] has nothing to erase. It is false unless only memories are erased.
 func (e *erased) spares(sums map[[4]byte]bool) bool {
 	for m := range e.memories {
 		if sums[[4]byte(m.Text[:])] {
