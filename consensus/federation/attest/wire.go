@@ -68,9 +68,7 @@ type evidenceForm struct {
 
 // Encode returns a version byte and the message in core deterministic CBOR.
 func (m *Message) Encode() []byte {
-	form := *m
-	form.Payload = append([]byte{}, m.Payload...) // not null
-	return append([]byte{messageVersion}, certificate.Marshal(&form)...)
+	return append([]byte{messageVersion}, certificate.Marshal(m)...)
 }
 
 // EncodeCosignature encodes a message with a region's cosignature of a body.

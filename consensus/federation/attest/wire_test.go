@@ -181,6 +181,7 @@ func FuzzOpen(f *testing.F) {
 		f.Add(data)
 	}
 	f.Add([]byte{1, 0x83, 0x02, 0x01, 0x40})
+	f.Add([]byte{1, 0x83, 0x02, 0x01, 0xf6}) // null in place of the empty payload
 	f.Fuzz(func(t *testing.T, data []byte) {
 		m, err := attest.DecodeMessage(data)
 		if err == nil && !bytes.Equal(m.Encode(), data) {
