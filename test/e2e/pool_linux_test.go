@@ -133,7 +133,7 @@ func TestPoolOfPeers(t *testing.T) {
 	checkDigestsOpen(t, consumer, proof, map[string]string{"request.json": chatRequest(prompt), "answer.txt": answer})
 	consumer.says(0, `^pool +bob +up +m `, "models")
 	checkAudits(t, consumer, model, proof)
-	consumer.says(0, "long long", "models", "audit", long, "--print")
+	consumer.says(0, "(long ){2}", "models", "audit", long, "--print")
 	checkReceiptIsErasable(t, r, consumer, call, prompt)
 	consumer.says(1, "it was erased", "models", "audit", proof)
 
