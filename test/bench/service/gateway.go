@@ -37,7 +37,7 @@ const (
 func serve(address, backend string) error {
 	var h http.Handler = http.HandlerFunc(standIn)
 	if to, err := url.Parse(backend); err == nil && backend != "" {
-		proxy := httputil.NewSingleHostReverseProxy(to)
+		proxy := httputil.NewSingleHostReverseProxy(to) //nolint:gosec // the benchmark chooses the backend
 		h = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_ = http.NewResponseController(w).EnableFullDuplex() // otherwise a quick answer closes the body that the proxy still reads
 			proxy.ServeHTTP(w, r)
