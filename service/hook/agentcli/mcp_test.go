@@ -106,6 +106,7 @@ func FuzzMCPSettings(f *testing.F) {
 	for server := range mcpServers {
 		f.Add(`{"servers": {"db": ` + server + `}}`)
 	}
+	f.Add(`{"servers": {"db": {"command": "npx", "args": [,]}}}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		before := MCPClient{member: "servers", text: text}
 		if before.readServers(mcpProgram, mcpHome) != nil {
