@@ -39,7 +39,8 @@ func (e *erased) has(f *frame) bool {
 		f.session == "" && f.entry < e.memories[fsm.MemoryText{Author: f.agent, Text: f.sum}]
 }
 
-// spares reports whether a segment with these [segment.sums] has nothing to erase. It is false unless only memories are erased.
+// spares reports whether the erasure can skip a segment, given its [segment.sums]. The sums describe only memories, so it returns
+// false if anything else is erased too.
 func (e *erased) spares(sums map[[4]byte]bool) bool {
 	for m := range e.memories {
 		if sums[[4]byte(m.Text[:])] {

@@ -23,9 +23,10 @@ type node struct {
 }
 
 // Both patterns also match strings, because "// ,}" in a string is text. The group matches only what is not JSON.
+// A comma right after an opening bracket is not a trailing comma, so [,] stays invalid.
 var (
 	jsonComments       = regexp.MustCompile(`(?s)"(?:[^"\\]|\\.)*"|(//[^\n]*|/\*.*?\*/)`)
-	jsonTrailingCommas = regexp.MustCompile(`(?s)"(?:[^"\\]|\\.)*"|[{\[]\s*,|(,)\s*[}\]]`) // the comma in [,] follows no value, and stays an error
+	jsonTrailingCommas = regexp.MustCompile(`(?s)"(?:[^"\\]|\\.)*"|[{\[]\s*,|(,)\s*[}\]]`)
 )
 
 // blank replaces each match of the pattern's group with spaces, so that all positions stay the same. first is the position of
