@@ -104,7 +104,18 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 	} else {
 		v, err = b.n.state.View()
 	}
-	return v, apiError(err)
+	if err != nil {
+		return nil, apiError(err)
+	}
+	// An empty ledger would answer every read with "not found", which clients take as final.
+	size, err := v.Ledger().Size()
+	if err == nil && size == 0 {
+		err = &api.Unavailable{Reason: "this node's ledger has no entries yet, because the node or its region is still starting"}
+	}
+	if err != nil {
+		return nil, errors.Join(err, v.Close())
+	}
+	return v, nil
 }
 
 func (b backend) Texts(first, last, bytesMax int64) ([]textstore.Record, int64, error) {

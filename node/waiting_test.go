@@ -1,9 +1,12 @@
 package node
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testfed"
@@ -30,5 +33,37 @@ func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 	}
 	if !check.Within(check.Patience, says) {
 		t.Errorf("it says: %s", n.NotReady())
+	}
+}
+
+// TestAnEmptyLedgerAnswersNoRead: a client that comes before the first entry must be told to try again, and not that there is nothing.
+//
+//test:e2e
+func TestAnEmptyLedgerAnswersNoRead(t *testing.T) {
+	n, err := Start(t.Context(), Config{Home: testfed.New(1, 3).Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: HTTPInMemory})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() {
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	}()
+	if !check.Within(check.Patience, func() bool { return n.Read(func(*fsm.View) error { return nil }) == nil }) {
+		t.Fatal("the node does not open its state")
+	}
+	get := func(path string, want int) {
+		t.Helper()
+		w := httptest.NewRecorder()
+		n.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost"+path, nil))
+		if w.Code != want {
+			t.Errorf("%s: status %d, want %d: %s", path, w.Code, want, w.Body)
+		}
+	}
+	for _, path := range []string{"/v1/policy", "/v1/federation", "/v1/market", "/v1/agents", "/v1/agents/ada", "/v1/sessions/one"} {
+		get(path+"?consistency=stale", http.StatusServiceUnavailable)
+	}
+	for _, path := range []string{"/v1/status", "/v1/network", "/network"} { // they tell an operator whom the node waits for
+		get(path, http.StatusOK)
 	}
 }
