@@ -133,6 +133,7 @@ func FuzzSettings(f *testing.F) {
 	}
 	f.Add(`{"hooks":{"PreToolUse":[{"hooks":[{"command":"x"}]},3,null]}}`)
 	f.Add("[1 // one\n]")
+	f.Add(`{"hooks": { }}`)
 	h, c := Hook{Program: "/bin/bizra-hook"}, Lookup(Claude)
 	f.Fuzz(func(t *testing.T, text string) {
 		if strings.Contains(text, programMark) {
@@ -146,7 +147,7 @@ func FuzzSettings(f *testing.F) {
 			t.Fatalf("%q became %q, which is not valid", text, with)
 		}
 		without, err := withoutHook(with)
-		plain := plainJSON(text)
+		plain := strings.Join(strings.Fields(plainJSON(text)), "")
 		empties := strings.Contains(plain, "{}") || strings.Contains(plain, "[]") // these may disappear with the hook
 		if err != nil || plain != "" && !empties && !sameJSON(without, text) {
 			t.Fatalf("%q became %q: %v", text, without, err)
