@@ -312,22 +312,29 @@ func (w *world) admit(t failer, did tally) {
 		if h.Balance < h.Value/10 {
 			continue // it may be about to lose its licences
 		}
+		total, valid := g.Total(), []market.Licence{}
 		for _, n := range h.Licences {
-			l, _, _ := w.Licence(n)
-			if l.LapsesMillis() <= w.now || l.Price > 1000*credit {
+			if l, _, _ := w.Licence(n); l.LapsesMillis() > w.now {
+				valid = append(valid, l)
+			} else {
+				total -= l.Price // a purchase removes the seller's lapsed licences
+			}
+		}
+		for _, l := range valid {
+			if l.Price > 1000*credit {
 				continue
 			}
-			// Declare at most the mean of the other holders.
+			// Declare at most the mean of the other holders, after the purchase.
 			others := g.Holders()
-			if len(h.Licences) == 1 {
+			if len(valid) == 1 {
 				others--
 			}
 			price := int64(credit)
 			if others > 0 {
-				price = max(price, (g.Total()-l.Price)/others)
+				price = max(price, (total-l.Price)/others)
 			}
-			if err := enter(w.copied(t), market.Buy{Licence: n, Limit: l.Price, Price: price}); err != nil {
-				t.Fatalf("a newcomer that buys licence %d for %d and declares %d: %v", n, l.Price, price, err)
+			if err := enter(w.copied(t), market.Buy{Licence: l.Number, Limit: l.Price, Price: price}); err != nil {
+				t.Fatalf("a newcomer that buys licence %d for %d and declares %d: %v", l.Number, l.Price, price, err)
 			}
 			did["newcomer bought"]++
 		}
