@@ -36,7 +36,7 @@ func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 	}
 }
 
-// TestAnEmptyLedgerAnswersNoRead: a client that comes before the first entry must be told to try again, and not that there is nothing.
+// TestAnEmptyLedgerAnswersNoRead: before the first entry, a read gets 503, so that the client tries again.
 //
 //test:e2e
 func TestAnEmptyLedgerAnswersNoRead(t *testing.T) {
@@ -63,7 +63,7 @@ func TestAnEmptyLedgerAnswersNoRead(t *testing.T) {
 	for _, path := range []string{"/v1/policy", "/v1/federation", "/v1/market", "/v1/agents", "/v1/agents/ada", "/v1/sessions/one"} {
 		get(path+"?consistency=stale", http.StatusServiceUnavailable)
 	}
-	for _, path := range []string{"/v1/status", "/v1/network", "/network"} { // they tell an operator whom the node waits for
+	for _, path := range []string{"/v1/status", "/v1/network", "/network"} { // operators need these to find out why a node is not ready
 		get(path, http.StatusOK)
 	}
 }
