@@ -75,12 +75,12 @@ func RunLoad(ctx context.Context, l Load) (*LoadRun, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sim: %d proofs a second in %d regions: %w", l.Rate, l.Regions, err)
 	}
-	dir = filepath.Join(dir, "voter")
-	_, before, err := executeOnDisk(dir, doc, r.before)
+	voter := filepath.Join(dir, "voter")
+	_, before, err := executeOnDisk(voter, doc, r.before)
 	if err != nil {
 		return nil, err
 	}
-	cpu, after, err := executeOnDisk(dir, doc, r.during)
+	cpu, after, err := executeOnDisk(voter, doc, r.during)
 	r.CPUSeconds, r.DiskBytes = cpu.Seconds(), after-before
 	return &r.LoadRun, err
 }

@@ -12,6 +12,7 @@ import (
 
 // TestLoad runs a small leaf and a small parent.
 func TestLoad(t *testing.T) {
+	leavesNoFiles(t)
 	for _, l := range []Load{{Regions: 2, Rate: 40, Seconds: 1}, {Regions: 2, Rate: 12, Seconds: 1, Children: 3, ChildRegions: 4}} {
 		r, err := RunLoad(t.Context(), l)
 		if err != nil {

@@ -3,12 +3,14 @@ package sim
 import (
 	"context"
 	"errors"
+	"os"
 	"sync/atomic"
 	"testing"
 )
 
 // TestSimulate runs a small plan like cmd/bizra-sim, and checks the report.
 func TestSimulate(t *testing.T) {
+	leavesNoFiles(t)
 	var told atomic.Int64
 	rep, err := Simulate(t.Context(), Plan{Config: Config{Nodes: 18}, Work: Workload{Certificates: 4, Rate: 10}}, func(Progress) { told.Add(1) })
 	if err != nil {
@@ -58,4 +60,16 @@ func TestSimulateInterrupted(t *testing.T) {
 	if !errors.Is(err, context.Canceled) || rep == nil || !rep.Interrupted || rep.OK() || rep.Proofs.Committed < 20 {
 		t.Fatalf("%v, %+v", err, rep)
 	}
+}
+
+// leavesNoFiles gives the test a folder of its own for temporary files, which must be empty at the end.
+func leavesNoFiles(t *testing.T) {
+	t.Helper()
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", dir)
+	t.Cleanup(func() {
+		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
+			t.Errorf("temporary files after the run: got %v (%v), want none", left, err)
+		}
+	})
 }
