@@ -212,7 +212,9 @@ func (s *Store) List(f Filter, offset, limit int) []outcome.Pattern {
 	rows, elevated := s.summarized(""), map[[2]string]bool{}
 	s.mu.RLock()
 	for _, k := range s.ordered {
-		rows, elevated[[2]string{k.p.Name, k.p.Statement}] = append(rows, k.item()), true
+		if f.Name == "" || f.Name == k.p.Name {
+			rows, elevated[[2]string{k.p.Name, k.p.Statement}] = append(rows, k.item()), true
+		}
 	}
 	s.mu.RUnlock()
 	rows = slices.DeleteFunc(rows, func(p outcome.Pattern) bool {

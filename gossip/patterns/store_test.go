@@ -183,6 +183,10 @@ func TestListAndGet(t *testing.T) {
 	if _, _, ok := s.Get([32]byte{}); ok {
 		t.Error("a digest of nothing gives a pattern")
 	}
+	// The simulator asks thousands of nodes for a name, again and again, until they have it.
+	if n := testing.AllocsPerRun(100, func() { s.List(Filter{Name: "absent"}, 0, 1) }); n > 0 {
+		t.Errorf("a search for a name that no pattern has made %v allocations, want none", n)
+	}
 }
 
 func TestStoreIsBounded(t *testing.T) {

@@ -67,6 +67,9 @@ func (s *Store) addSummary(env *pci.Envelope) error {
 func (s *Store) summarized(exceptRegion string) (rows []outcome.Pattern) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	if len(s.summaries) == 0 {
+		return nil
+	}
 	at := map[outcome.Pattern]int{}
 	add := func(x pattern.Item, from string) *outcome.Pattern {
 		row := outcome.Pattern{From: from, Name: x.Name, Statement: x.Statement}
