@@ -51,6 +51,7 @@ type Router struct {
 	repeating   periodic.Task
 
 	streams   inboundStreams
+	outbound  outboundStreams
 	results   resultCache
 	relays    relayLimits
 	outbox    outbox
@@ -81,6 +82,7 @@ type Router struct {
 type joinedTopic struct {
 	topic       *pubsub.Topic
 	unsubscribe pubsub.RelayCancelFunc // nil if this node only publishes to the topic
+	subscribed  atomic.Bool            // whether unsubscribe is set, for other goroutines
 }
 
 // New creates a router on a host. Set its handlers with [Router.Handle], then call [Router.Start].
@@ -91,6 +93,7 @@ func New(h host.Host, access *p2p.Access, cfg Config) (*Router, error) {
 	r := &Router{cfg: cfg, host: h, access: access, ctx: ctx, cancel: cancel,
 		deliveries: deliveryQueue{max: deliverQueueMax},
 		streams:    inboundStreams{open: make(map[peer.ID]*refusedTopics)},
+		outbound:   outboundStreams{open: make(map[peer.ID]*outboundStream)},
 		relays:     relayLimits{limits: make(map[relayKey]*rate.Limiter)},
 		isolation:  isolation{since: now, last: now, seen: make(map[string]time.Time)}}
 	r.topics.joined = make(map[Topic]*joinedTopic)
@@ -244,7 +247,9 @@ func (r *Router) subscribe(t Topic, on bool) {
 	case err != nil:
 	case on && j.unsubscribe == nil:
 		j.unsubscribe, err = j.topic.Relay()
+		j.subscribed.Store(err == nil)
 	case !on && j.unsubscribe != nil:
+		j.subscribed.Store(false)
 		j.unsubscribe()
 		j.unsubscribe = nil
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	pb "github.com/libp2p/go-libp2p-pubsub/pb"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
@@ -224,6 +225,29 @@ func TestRightsThatChange(t *testing.T) {
 			t.Error("as a member again it still gets checkpoints")
 		}
 	})
+}
+
+// GossipSub forgets a peer's subscriptions when either of the two streams between them ends, although the other one may stay open.
+func TestSubscriptionsSurviveABrokenStream(t *testing.T) {
+	for _, broken := range []network.Direction{network.DirOutbound, network.DirInbound} {
+		bubble(t, 1, 1, 1, func(t *testing.T, w *world) {
+			voter, member := w.nodes["a"][0], w.nodes["a"][1]
+			w.startAll()
+			for round := range 6 { // GossipSub itself gives up after four
+				resets := 0
+				for _, s := range member.Host.Network().ConnsToPeer(voter.Host.ID())[0].GetStreams() {
+					if s.Protocol() == p2p.ProtocolGossip && s.Stat().Direction == broken && s.Reset() == nil {
+						resets++
+					}
+				}
+				testnet.Pass(2 * updateTopicsEvery * sampleInterval)
+				if ofVoter, ofMember := member.router.HasSubscribers(certificates), voter.router.HasSubscribers(certificates); resets != 1 || !ofVoter || !ofMember {
+					t.Fatalf("round %d reset %d %v streams of the member; the voter's subscription is known: %v, the member's: %v; want one stream and both",
+						round, resets, broken, ofVoter, ofMember)
+				}
+			}
+		})
+	}
 }
 
 // Nodes learn of a change at different times. A node that subscribes too early receives messages once its peers know of its

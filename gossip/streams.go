@@ -26,6 +26,9 @@ func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHan
 		func(ctx context.Context, from peer.ID, s network.Stream) error {
 			limited := &limitedStream{Stream: s, ctx: ctx, limit: rate.NewLimiter(peerBytesPerSecond, peerBytesBurst)}
 			defer h.r.streams.add(from)()
+			var repeating sync.WaitGroup
+			defer repeating.Wait()
+			repeating.Go(func() { h.r.repeatSubscriptions(ctx, from) })
 			handle(limited)
 			return nil
 		})
@@ -34,7 +37,11 @@ func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHan
 // NewStream never dials. Package p2p decides which connections exist; otherwise GossipSub would reconnect to peers that p2p
 // has just disconnected.
 func (h gossipHost) NewStream(ctx context.Context, p peer.ID, protos ...protocol.ID) (network.Stream, error) {
-	return h.Host.NewStream(network.WithNoDial(ctx, "gossip uses existing connections only"), p, protos...)
+	s, err := h.Host.NewStream(network.WithNoDial(ctx, "gossip uses existing connections only"), p, protos...)
+	if err != nil {
+		return nil, err
+	}
+	return h.r.outbound.add(p, s), nil
 }
 
 // limitedStream limits the rate at which a stream is read. The transport's flow control then slows down the sender.
@@ -54,8 +61,8 @@ func (s *limitedStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// inboundStreams remembers the subscriptions that were refused on each peer's current stream. A peer does not repeat them on
-// the same stream.
+// inboundStreams remembers the subscriptions that were refused on each peer's current stream. A peer does not repeat them when
+// it gains the right.
 type inboundStreams struct {
 	mu   sync.Mutex
 	open map[peer.ID]*refusedTopics
@@ -80,9 +87,11 @@ func (s *inboundStreams) add(p peer.ID) (remove func()) {
 func (s *inboundStreams) refused(p peer.ID, topics []Topic) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if stream := s.open[p]; stream != nil {
-		stream.topics = append(stream.topics, topics...)
-		stream.topics = stream.topics[:min(len(stream.topics), subscriptionsMax)]
+	stream := s.open[p]
+	for _, t := range topics {
+		if stream != nil && len(stream.topics) < subscriptionsMax && !slices.Contains(stream.topics, t) {
+			stream.topics = append(stream.topics, t)
+		}
 	}
 }
 

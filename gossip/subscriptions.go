@@ -1,0 +1,99 @@
+package gossip
+
+import (
+	"context"
+	"encoding/binary"
+	"sync"
+	"time"
+
+	pb "github.com/libp2p/go-libp2p-pubsub/pb"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"google.golang.org/protobuf/proto"
+)
+
+// writeTimeout is GossipSub's own limit for one write.
+const writeTimeout = 30 * time.Second
+
+// repeatSubscriptions sends this node's subscriptions to a peer that has opened a new stream.
+//
+// Two peers have one stream in each direction. When the stream on which it sends ends, GossipSub forgets the peer's subscriptions,
+// and the peer does not repeat them while its own stream stays open. A voter ends a member's first stream if it is too busy to
+// admit the member in time. That member would never again send to the voter, or add it to a mesh.
+func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
+	s := r.outbound.of(to)
+	if s == nil {
+		return // a new stream begins with the subscriptions
+	}
+	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // ends a write that is blocked
+	defer s.lock()()                                         // first, so that a later change of the subscriptions is also sent later
+	var rpc pb.RPC
+	r.topics.mu.Lock()
+	for t, j := range r.topics.joined {
+		if j.subscribed.Load() {
+			rpc.Subscriptions = append(rpc.Subscriptions, &pb.RPC_SubOpts{Subscribe: new(true), Topicid: new(t.name(r.cfg.Federation))})
+		}
+	}
+	r.topics.mu.Unlock()
+	body, err := proto.Marshal(&rpc)
+	if err != nil || len(body) == 0 {
+		return
+	}
+	_ = s.SetWriteDeadline(time.Now().Add(writeTimeout)) // if it fails, so does the write
+	if _, err := s.Stream.Write(append(binary.AppendUvarint(nil, uint64(len(body))), body...)); err != nil {
+		_ = s.Reset() // GossipSub opens a new stream
+	}
+}
+
+// outboundStreams holds the newest stream to each peer.
+type outboundStreams struct {
+	mu   sync.Mutex
+	open map[peer.ID]*outboundStream
+}
+
+func (o *outboundStreams) add(p peer.ID, stream network.Stream) *outboundStream {
+	s := &outboundStream{Stream: stream, all: o, peer: p, writing: make(chan struct{}, 1)}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.open[p] = s
+	return s
+}
+
+func (o *outboundStreams) of(p peer.ID) *outboundStream {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.open[p]
+}
+
+// outboundStream lets the router write beside GossipSub. Both write one whole RPC at a time.
+type outboundStream struct {
+	network.Stream
+	all     *outboundStreams
+	peer    peer.ID
+	writing chan struct{} // a lock; waiting for a mutex would stop the simulator's virtual time
+}
+
+func (s *outboundStream) lock() (unlock func()) {
+	s.writing <- struct{}{}
+	return func() { <-s.writing }
+}
+
+// Write resets the stream after an error, so that nothing follows half an RPC.
+func (s *outboundStream) Write(b []byte) (int, error) {
+	defer s.lock()()
+	n, err := s.Stream.Write(b)
+	if err != nil {
+		_ = s.Reset()
+	}
+	return n, err
+}
+
+// Reset also forgets the stream. GossipSub calls it for every stream that has ended.
+func (s *outboundStream) Reset() error {
+	s.all.mu.Lock()
+	if s.all.open[s.peer] == s {
+		delete(s.all.open, s.peer)
+	}
+	s.all.mu.Unlock()
+	return s.Stream.Reset()
+}
