@@ -147,7 +147,7 @@ linters:
           msg: this accepts several forms of the same bytes; use pci.DecodeHex or pci.DecodeBase64
 
     funlen:
-      lines: 80
+      lines: -1 # a limit on lines rewards packing
       statements: 60
       ignore-comments: true
 
@@ -184,9 +184,6 @@ linters:
         - name: error-return
         - name: error-strings
         - name: exported
-        - name: file-length-limit
-          arguments:
-            - max: 600
         - name: increment-decrement
         - name: indent-error-flow
         - name: package-comments
@@ -221,9 +218,6 @@ linters:
       # Test kits are test code that several packages share.
       - path: (^|/)\w+test/
         linters: [funlen, gosec]
-      - path: _test\.go
-        linters: [revive]
-        text: file length
       - path: _test\.go|^(guard|service/(govern|hook)|internal|test)/|^pci/binary\.go
         linters: [forbidigo]
         text: several forms
