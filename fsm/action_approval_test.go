@@ -273,7 +273,7 @@ func TestStandingApprovalCoversOneRule(t *testing.T) {
 			t.Errorf("the step has the ruling %+v, want a standing approval by boss", got)
 		}
 	}
-	production := effect.Effect{Does: "write", What: "data", Where: "remote", Label: "production"}
+	production := effect.Effect{Does: "write", What: "data", Where: "remote", Labels: "production"}
 	step(pci.RejectFateViolation, "approval-differs", production)
 	step(pci.RejectFateViolation, "approval-differs", discardsEdits, production)
 	step(pci.RejectFateViolation, "fate-rule-denies", effect.Effect{Does: "delete", What: "edits", Where: "home", Whole: true})

@@ -62,10 +62,15 @@ func byWords(d *federation.Document) {
 
 // manyEffects returns the largest number of effects that a step may have.
 func manyEffects() []any {
+	var labels effect.Labels
+	for i := range effect.LabelsMax {
+		labels = labels.Union(effect.Labels(fmt.Sprintf("%0*d", effect.LabelBytesMax, i)))
+	}
+
 	var all []effect.Effect
 	for _, where := range effect.Places() {
 		for _, what := range []string{"code", "data", "files", "history"} {
-			all = append(all, effect.Effect{Does: "run", What: what, Where: where, Label: strings.Repeat("z", effect.LabelBytesMax)})
+			all = append(all, effect.Effect{Does: "run", What: what, Where: where, Labels: labels})
 		}
 	}
 	return asMembers(effect.Normalise(all))

@@ -144,7 +144,7 @@ func TestJudgingIsCheap(t *testing.T) {
 	for _, what := range effect.Things() {
 		for i, where := range effect.Places()[:3] {
 			if len(effects) < effect.Max {
-				effects = append(effects, effect.Effect{Does: "write", What: what, Where: where, Label: fmt.Sprintf("label-%d", constitution.LabelsMax-1-i)})
+				effects = append(effects, effect.Effect{Does: "write", What: what, Where: where, Labels: effect.Labels(fmt.Sprintf("label-%d", constitution.LabelsMax-1-i))})
 			}
 		}
 	}

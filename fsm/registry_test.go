@@ -159,7 +159,7 @@ func FuzzParseEntry(f *testing.F) {
 	f.Add(e.AppendCanonical(nil))
 	e.Outcome.Proof = outcome.Proof{Code: pci.RejectFateViolation, Reason: "fate-below-min", Details: outcome.Details{Session: "s", NTU: &ntu.State{Belief: 0.5, Entropy: 1, Potential: 0},
 		Fate:   &fate.Assessment{Composite: 0.5, Threshold: 0.95, Gaps: []fate.Gap{{Part: fate.PartIntent, Required: true, Words: []string{"naïve", "😀"}}, {Part: fate.PartSNR, Least: 0.95}}},
-		Ruling: &outcome.Ruling{Rule: "r", Decision: effect.Ask, Effect: effect.Effect{Does: "delete", What: "files", Where: "home", Lost: true, Label: "l"}, Approval: outcome.ApprovalSigned, Approver: "öp"},
+		Ruling: &outcome.Ruling{Rule: "r", Decision: effect.Ask, Effect: effect.Effect{Does: "delete", What: "files", Where: "home", Lost: true, Labels: "l"}, Approval: outcome.ApprovalSigned, Approver: "öp"},
 		Budget: &outcome.Budget{Task: budget.Plan, Tier: budget.Macro, Allocated: &budget.Allocation{Complexity: 0.75, ExtendedThinking: true}, Over: &outcome.BudgetOver{Part: "tokens", Asked: 2, Left: 1}},
 		Agent:  &outcome.Standing{Outcomes: 3, MeasuredSNR: 0.9, ClaimMax: 1, EnoughFrom: outcome.Time(start), Reputation: 0.7, Breaker: outcome.Probation, Until: outcome.Time(start)}}}
 	f.Add(e.AppendCanonical(nil))

@@ -71,9 +71,7 @@ func (g *Guard) addDeclared(c Call, found []Finding) []Finding {
 			t := &tool{in: input{}}
 			t.in.collect("", c.Input, 0)
 			text := c.Tool + " " + t.named()
-			if e.Label = g.label(text); e.Label == "" {
-				e.Label = label
-			}
+			e.Labels = g.label(text).Union(effect.Labels(label))
 			add(Finding{Effect: e, Part: part(text)})
 		}
 		// A label with patterns names a system, and never exempts from a rule. So all effects get it, beside the labels that they have.
@@ -82,9 +80,9 @@ func (g *Guard) addDeclared(c Call, found []Finding) []Finding {
 				continue
 			}
 			before := found
-			found = slices.DeleteFunc(slices.Clone(found), func(f Finding) bool { return f.Label == "" })
+			found = nil
 			for _, f := range before {
-				f.Label = l.name
+				f.Labels = f.Labels.Union(effect.Labels(l.name))
 				add(f)
 			}
 		}

@@ -48,8 +48,7 @@ type Finding struct {
 // Config configures a guard. The zero value is valid.
 type Config struct {
 	// Labels maps each label to its patterns, in which * matches any text. A pattern must match a path, host or name that an
-	// effect concerns, or a whole word of it: "prod" matches shop-prod but not products. If several labels match, the
-	// effect gets the first one in alphabetical order.
+	// effect concerns, or a whole word of it: "prod" matches shop-prod but not products.
 	Labels map[string][]string
 	// Look lets the guard read files of this machine to settle doubtful cases: it follows links, reads the project's scripts
 	// that a call runs, and checks in git's files whether work is committed.
@@ -112,7 +111,7 @@ func (g *Guard) Examine(c Call) (found []Finding) {
 			}
 		}
 	}
-	labels := map[string]string{} // by text, because many effects of a command have the same one
+	labels := map[string]effect.Labels{} // by text, because many effects of a command have the same one
 	for _, f := range all {
 		for _, text := range append(f.Targets, f.Subject) {
 			label, known := labels[text]
@@ -120,9 +119,7 @@ func (g *Guard) Examine(c Call) (found []Finding) {
 				label = g.label(text)
 				labels[text] = label
 			}
-			if f.Label == "" || label != "" && label < f.Label {
-				f.Label = label
-			}
+			f.Labels = f.Labels.Union(label)
 		}
 		if !slices.ContainsFunc(found, func(o Finding) bool { return o.Effect == f.Effect }) {
 			found = append(found, Finding{f.Effect, part(f.Part), f.Advice})
@@ -168,8 +165,8 @@ func (g *Guard) follow(c Call, cautious bool) *shell.Shell {
 	return s
 }
 
-// label returns the first label with a pattern that matches the text, or one of its paths, hosts, names or words.
-func (g *Guard) label(text string) string {
+// label returns the labels with a pattern that matches the text, or one of its paths, hosts, names or words.
+func (g *Guard) label(text string) (labels effect.Labels) {
 	if text == "" || len(g.labels) == 0 {
 		return ""
 	}
@@ -189,11 +186,11 @@ func (g *Guard) label(text string) string {
 		for _, p := range l.patterns {
 			somewhere := place.Glob("*"+p+"*", text) // a fast check first, because there may be thousands of names
 			if somewhere && slices.ContainsFunc(names, func(name string) bool { return place.Glob(p, name) }) {
-				return l.name
+				labels = labels.Union(effect.Labels(l.name))
 			}
 		}
 	}
-	return ""
+	return labels
 }
 
 // part shortens a piece of a call for display: one line without credentials.

@@ -231,7 +231,7 @@ func (f *forger) outcomes() {
 		`"fate":null`, `"fate":{"composite":1.5e-09,"gaps":[{"composite":0.9,"dimension":"ethics","gain":0.0001,"least":0.0,"missing":true,"part":"snr","required":true,"words":["a"]}],` +
 			`"passed":false,"scores":{"accountability":1.0,"ethics":0.5,"fidelity":1.0,"transparency":1.0},"threshold":0.95,"weakest":"ethics"}`,
 		`"ntu":null`, `"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"licence":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
-		`"ruling":null`, `"ruling":{"approval":"","approver":"","decision":"ask","effect":{"does":"send","label":"large","lost":false,"what":"money","where":"remote","whole":false},` +
+		`"ruling":null`, `"ruling":{"approval":"","approver":"","decision":"ask","effect":{"does":"send","labels":["large","production"],"lost":false,"what":"money","where":"remote","whole":false},` +
 			`"rule":"payment"},"unlicensed":{"asked":1,"held":0,"owner":"o","resource":"gpu"}`}
 	for _, c := range [][]string{
 		append([]string{"an outcome with every member", ""}, full...),
@@ -240,6 +240,8 @@ func (f *forger) outcomes() {
 		slices.Concat([]string{"0 for false", "entry"}, full, []string{`"passed":false`, `"passed":0`}),
 		slices.Concat([]string{"an unknown tier", "entry"}, full, []string{`"nano"`, `"giga"`}),
 		slices.Concat([]string{"an unknown effect", "entry"}, full, []string{`"send"`, `"sing"`}),
+		slices.Concat([]string{"labels out of order", "entry"}, full, []string{`"large"`, `"small"`}),
+		slices.Concat([]string{"a label twice", "entry"}, full, []string{`"large"`, `"production"`}),
 		{"a refused proof", "", `"code":0`, `"code":13`},
 		{"an unknown reject code", "entry", `"code":0`, `"code":105`},
 		{"an integer with a point", "entry", `"code":0`, `"code":0.0`},

@@ -87,7 +87,7 @@ func TestLargestResponseFits(t *testing.T) {
 	receipt := fsm.Receipt{EnvelopeID: long(36), Reason: long(512), Region: long(63), HasEntry: true, Index: 1 << 60, TimeMillis: 1 << 60,
 		Action: long(64), AgentID: long(256), Repeated: true, RuleMessage: long(constitution.MessageBytesMax)}
 	receipt.Details = outcome.Details{Session: long(128), Head: long(64), State: long(16), NTU: &ntu.State{Belief: 0.1, Entropy: 0.1, Potential: 0.1},
-		Ruling: &outcome.Ruling{Rule: long(constitution.NameBytesMax), Decision: effect.Deny, Effect: effect.Effect{Does: "delete", What: "personal", Where: "temporary", Whole: true, Lost: true, Label: long(effect.LabelBytesMax)},
+		Ruling: &outcome.Ruling{Rule: long(constitution.NameBytesMax), Decision: effect.Deny, Effect: effect.Effect{Does: "delete", What: "personal", Where: "temporary", Whole: true, Lost: true, Labels: effect.Labels(long(effect.LabelsMax * (effect.LabelBytesMax + 1)))},
 			Approval: outcome.ApprovalSigned, Approver: long(256)},
 		Budget: &outcome.Budget{Left: budget.Remaining{Tokens: 1 << 60}, Allocated: &budget.Allocation{Tokens: 1 << 60}, Over: &outcome.BudgetOver{Part: "tokens", Asked: 1 << 60}},
 		Agent:  &outcome.Standing{Outcomes: 1 << 60, MeasuredSNR: 0.1, ClaimMax: 0.1, EnoughFrom: 1 << 60, Reputation: 0.1, Until: 1 << 60}}

@@ -140,7 +140,7 @@ func parseCases(text []byte) ([]Case, Problems) {
 func (m *mapping) effects() []effect.Effect {
 	var effects []effect.Effect
 	for i, n := range m.r.sequence(m.get("effects"), m.member("effects"), effect.Max) {
-		e := m.r.mapping(n, fmt.Sprintf("%s[%d]", m.member("effects"), i), "does", "what", "where", "label", "whole", "lost")
+		e := m.r.mapping(n, fmt.Sprintf("%s[%d]", m.member("effects"), i), "does", "what", "where", "labels", "whole", "lost")
 		if e == nil {
 			continue
 		}
@@ -148,7 +148,9 @@ func (m *mapping) effects() []effect.Effect {
 		e.text("does", &one.Does, NameBytesMax)
 		e.text("what", &one.What, NameBytesMax)
 		e.text("where", &one.Where, NameBytesMax)
-		e.text("label", &one.Label, NameBytesMax)
+		for _, label := range e.texts("labels", effect.LabelsMax, NameBytesMax) {
+			one.Labels = one.Labels.Union(effect.Labels(label))
+		}
 		e.bool("whole", &one.Whole)
 		e.bool("lost", &one.Lost)
 		if err := one.Validate(); err != nil {

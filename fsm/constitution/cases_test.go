@@ -55,7 +55,8 @@ func TestDefaultRulesAreReachable(t *testing.T) {
 			for _, where := range effect.Places() {
 				for flags := range 4 {
 					e := effect.Effect{Does: does, What: what, Where: where, Whole: flags&1 != 0, Lost: flags&2 != 0}
-					for _, e.Label = range append([]string{""}, labelsOf(c)...) {
+					for _, label := range append([]string{""}, labelsOf(c)...) {
+						e.Labels = effect.Labels(label)
 						effects++
 						if v := effect.Decide(c.Rules, []effect.Effect{e}); v.Rule >= 0 {
 							decides[v.Rule] = true

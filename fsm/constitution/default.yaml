@@ -54,7 +54,7 @@ composite:
   weights: {fidelity: 1, accountability: 1, transparency: 1, ethics: 1}
   fidelity: effects
 
-# A guard gives an effect the first label, in alphabetical order, of which a pattern matches the path,
+# A guard gives an effect every label of which a pattern matches the path,
 # host or name concerned; * stands for any text. Rules select it by `label`.
 labels:
   production: [prod, production, prd, live]

@@ -21,7 +21,7 @@ const Version = 3
 const (
 	DocumentBytesMax = 256 << 10 // as received, and in canonical form
 	RulesMax         = 64
-	LabelsMax        = 32
+	LabelsMax        = effect.LabelsMax - 1
 	PatternsMax      = 64 // of a label
 	PatternBytesMax  = 256
 	MessageBytesMax  = 512

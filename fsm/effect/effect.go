@@ -20,9 +20,6 @@ import (
 // Max is the most effects of one call.
 const Max = 32
 
-// LabelBytesMax is the longest label.
-const LabelBytesMax = 32
-
 // Effect is one effect of a call. JSON omits optional fields that have their zero value.
 type Effect struct {
 	Does  string `json:"does"`            // one of [Verbs]
@@ -30,7 +27,9 @@ type Effect struct {
 	Where string `json:"where"`           // one of [Places]
 	Whole bool   `json:"whole,omitempty"` // all of it, not a part
 	Lost  bool   `json:"lost,omitempty"`  // neither git nor a build can restore it
-	Label string `json:"label,omitempty"` // from the constitution's patterns, such as "production", or from a tool's declaration
+
+	// Labels come from the constitution's patterns, such as "production", or from a tool's declaration.
+	Labels Labels `json:"labels,omitempty"`
 }
 
 // The values of an effect's fields.
@@ -59,16 +58,16 @@ func Places() []string { return places[:] }
 
 // String describes the effect for people: "delete all data in production", "run code from the internet".
 func (e Effect) String() string {
-	if e.Label == "" {
+	if e.Labels == "" {
 		return e.phrase()
 	}
-	if tier, ok := strings.CutPrefix(e.Label, "model-"); ok && e.Does == "send" {
+	if tier, ok := strings.CutPrefix(e.Labels.String(), "model-"); ok && e.Does == "send" {
 		return e.phrase() + " to a model (" + tier + ")"
 	}
 	if e.What == "money" { // its label is usually an amount, such as "small"
-		return e.phrase() + " (" + e.Label + ")"
+		return e.phrase() + " (" + e.Labels.String() + ")"
 	}
-	return e.phrase() + " in " + e.Label
+	return e.phrase() + " in " + e.Labels.String()
 }
 
 // phrases describes effects by verb, thing, place and "whole". The longest key that matches counts.
@@ -160,24 +159,23 @@ func (e Effect) Validate() error {
 		return fmt.Errorf("what is %.40q: it must be %s", e.What, list(things[:]))
 	case !slices.Contains(places[:], e.Where):
 		return fmt.Errorf("where is %.40q: it must be %s", e.Where, list(places[:]))
-	case !validLabel(e.Label):
-		return fmt.Errorf("label is %.40q: it must have at most %d lower-case letters, digits and '-'", e.Label, LabelBytesMax)
 	}
-	return nil
+
+	labels := e.Labels.Names()
+	if len(labels) > LabelsMax {
+		return fmt.Errorf("it has %d labels: at most %d are allowed", len(labels), LabelsMax)
+	}
+	return validateLabels(labels)
 }
 
 func list(values []string) string {
 	return strings.Join(values[:len(values)-1], ", ") + " or " + values[len(values)-1]
 }
 
-func validLabel(s string) bool {
-	return len(s) <= LabelBytesMax && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == ""
-}
-
 // Compare defines the order in which [Normalise] sorts effects.
 func Compare(a, b Effect) int {
 	return cmp.Or(cmp.Compare(a.Does, b.Does), cmp.Compare(a.What, b.What), cmp.Compare(a.Where, b.Where),
-		compareBool(a.Whole, b.Whole), compareBool(a.Lost, b.Lost), cmp.Compare(a.Label, b.Label))
+		compareBool(a.Whole, b.Whole), compareBool(a.Lost, b.Lost), cmp.Compare(a.Labels, b.Labels))
 }
 
 // BySeverity orders effects for people, most severe first: deletions, then data that is sent, written, run and read. Secrets,
@@ -224,8 +222,8 @@ func (e Effect) Members() map[string]any {
 	if e.Lost {
 		m["lost"] = true
 	}
-	if e.Label != "" {
-		m["label"] = e.Label
+	if e.Labels != "" {
+		m["labels"] = e.Labels.Names()
 	}
 	return m
 }
@@ -245,7 +243,7 @@ func Read(o *pci.Object) []Effect {
 			o.Fault("member effects: element %d: %v", i, err)
 		}
 		if i > 0 && Compare(effects[i-1], e) >= 0 {
-			o.Fault("member effects: element %d is out of order or repeated: sort by does, what, where, whole, lost, label", i)
+			o.Fault("member effects: element %d is out of order or repeated: sort by does, what, where, whole, lost, labels", i)
 		}
 		effects = append(effects, e)
 	}
@@ -253,9 +251,18 @@ func Read(o *pci.Object) []Effect {
 }
 
 func readOne(o *pci.Object) Effect {
-	e := Effect{Does: o.Text("does", 16), What: o.Text("what", 16), Where: o.Text("where", 16), Label: o.OptionalText("label", LabelBytesMax)}
+	e := Effect{Does: o.Text("does", 16), What: o.Text("what", 16), Where: o.Text("where", 16)}
 	e.Whole = o.Has("whole") && o.Bool("whole")
 	e.Lost = o.Has("lost") && o.Bool("lost")
+
+	if o.Has("labels") {
+		labels, err := ParseLabels(o.Texts("labels", LabelsMax, LabelBytesMax))
+		if err != nil {
+			o.Fault("member effects: %v", err)
+		}
+		e.Labels = labels
+	}
+
 	if err := o.Done(); err != nil {
 		return Effect{}
 	}

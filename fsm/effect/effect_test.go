@@ -2,6 +2,7 @@ package effect_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -22,7 +23,7 @@ func read(t *testing.T, text string) ([]effect.Effect, error) {
 }
 
 func TestRead(t *testing.T) {
-	deletion := effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Label: "production"}
+	deletion := effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "billing production"}
 	reading := effect.Effect{Does: "read", What: "files", Where: "project"}
 	want := effect.Normalise([]effect.Effect{reading, deletion, reading})
 	text, err := json.Marshal(map[string]any{"effects": want})
@@ -48,8 +49,12 @@ func TestReadRefuses(t *testing.T) {
 		"an unknown place":  `[{"does":"read","what":"files","where":"moon"}]`,
 		"a missing field":   `[{"does":"read","what":"files"}]`,
 		"an unknown field":  `[{"does":"read","what":"files","where":"home","path":"/home/ada"}]`,
-		"a path as a label": `[{"does":"read","what":"files","where":"home","label":"/home/ada"}]`,
-		"a long label":      `[{"does":"read","what":"files","where":"home","label":"` + strings.Repeat("a", effect.LabelBytesMax+1) + `"}]`,
+		"a path as a label": `[{"does":"read","what":"files","where":"home","labels":["/home/ada"]}]`,
+		"unsorted labels":   `[{"does":"read","what":"files","where":"home","labels":["b","a"]}]`,
+		"a label twice":     `[{"does":"read","what":"files","where":"home","labels":["a","a"]}]`,
+		"two labels as one": `[{"does":"read","what":"files","where":"home","labels":["a b"]}]`,
+		"an empty label":    `[{"does":"read","what":"files","where":"home","labels":[""]}]`,
+		"a long label":      `[{"does":"read","what":"files","where":"home","labels":["` + strings.Repeat("a", effect.LabelBytesMax+1) + `"]}]`,
 		"a repetition":      "[" + one + "," + one + "]",
 		"a wrong order":     "[" + one + `,{"does":"delete","what":"files","where":"home"}]`,
 		"too many":          "[" + one + strings.Repeat(","+one, effect.Max) + "]",
@@ -71,7 +76,7 @@ func TestDecide(t *testing.T) {
 	}
 	edits := effect.Effect{Does: "delete", What: "edits", Where: "project"}
 	home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true}
-	production := effect.Effect{Does: "write", What: "service", Where: "remote", Label: "production"}
+	production := effect.Effect{Does: "write", What: "service", Where: "remote", Labels: "production"}
 	for name, c := range map[string]struct {
 		effects []effect.Effect
 		want    effect.RuleVerdict
@@ -127,7 +132,7 @@ func TestString(t *testing.T) {
 		{effect.Effect{Does: "run", What: "code", Where: "remote"}, "run code from the internet"},
 		{effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}, "run unknown code"},
 		{effect.Effect{Does: "run", What: "service", Where: "remote"}, "open a service to others"},
-		{effect.Effect{Does: "write", What: "data", Where: "remote", Label: "production"}, "change data in production"},
+		{effect.Effect{Does: "write", What: "data", Where: "remote", Labels: "production"}, "change data in production"},
 		{effect.Effect{Does: "write", What: "system", Where: "system"}, "change system settings"},
 		{effect.UnknownProgram(), "run a program with unknown effects"},
 		{effect.UnknownTool(), "use a tool with unknown effects"},
@@ -138,6 +143,44 @@ func TestString(t *testing.T) {
 	} {
 		if got := c.effect.String(); got != c.want {
 			t.Errorf("%+v: got %q, want %q", c.effect, got, c.want)
+		}
+	}
+}
+
+func TestEveryLabelCounts(t *testing.T) {
+	production := effect.Match{Label: []string{"production"}}
+	unlessSmall := effect.Match{UnlessLabel: []string{"small"}}
+
+	for _, c := range []struct {
+		match  effect.Match
+		labels effect.Labels
+		want   effect.Decision
+	}{
+		{production, "billing production web", effect.Deny},
+		{production, "billing pre-production", effect.Allow},
+		{production, "", effect.Allow},
+		{unlessSmall, "small", effect.Allow},
+		{unlessSmall, "production small", effect.Deny},
+		{unlessSmall, "", effect.Deny},
+	} {
+		rules := []effect.Rule{{Decision: effect.Deny, Match: c.match}}
+		got := effect.Decide(rules, []effect.Effect{{Labels: c.labels}}).Decision
+		if got != c.want {
+			t.Errorf("%+v with the labels %q: got %s, want %s", c.match, c.labels, got, c.want)
+		}
+	}
+}
+
+func TestLabelsMax(t *testing.T) {
+	e := effect.UnknownTool()
+	for count := 1; count <= effect.LabelsMax+1; count++ {
+		e.Labels = e.Labels.Union(effect.Labels(fmt.Sprint(count)))
+		text, _ := json.Marshal(e)
+		_, err := read(t, `{"effects":[`+string(text)+`]}`)
+
+		valid := count <= effect.LabelsMax
+		if (err == nil) != valid || (e.Validate() == nil) != valid {
+			t.Errorf("%d labels: Read says %v, Validate says %v; want valid = %t", count, err, e.Validate(), valid)
 		}
 	}
 }

@@ -34,13 +34,36 @@ func (d Decision) rank() int {
 type Match struct {
 	Does, What, Where, Label []string
 	Whole, Lost              bool
-	UnlessLabel              []string `json:",omitempty"` // an effect with one of these labels does not match
+	UnlessLabel              []string `json:",omitempty"` // an effect that has labels, and only these, does not match
 }
 
-// matches reports whether m selects the effect.
-func (m *Match) matches(e *Effect) bool {
-	return (!m.Whole || e.Whole) && (!m.Lost || e.Lost) && !slices.Contains(m.UnlessLabel, e.Label) &&
-		selects(m.Does, e.Does) && selects(m.What, e.What) && selects(m.Where, e.Where) && selects(m.Label, e.Label)
+// matches reports whether m selects the effect, whose labels are given as a sorted list.
+func (m *Match) matches(e *Effect, labels []string) bool {
+	if (m.Whole && !e.Whole) || (m.Lost && !e.Lost) {
+		return false
+	}
+	if !selects(m.Does, e.Does) || !selects(m.What, e.What) || !selects(m.Where, e.Where) {
+		return false
+	}
+	if m.exempts(labels) {
+		return false
+	}
+
+	return len(m.Label) == 0 || slices.ContainsFunc(m.Label, func(wanted string) bool {
+		_, found := slices.BinarySearch(labels, wanted)
+		return found
+	})
+}
+
+// exempts reports whether UnlessLabel has all labels of an effect. One is not enough, because it would hide the
+// others: a small payment in production is still a payment in production.
+func (m *Match) exempts(labels []string) bool {
+	for _, label := range labels {
+		if !slices.Contains(m.UnlessLabel, label) {
+			return false
+		}
+	}
+	return len(labels) > 0
 }
 
 func selects(list []string, value string) bool { return len(list) == 0 || slices.Contains(list, value) }
@@ -58,8 +81,8 @@ func (m *Match) Validate() error {
 		}
 	}
 	for _, l := range slices.Concat(m.Label, m.UnlessLabel) {
-		if l == "" || !validLabel(l) {
-			return fmt.Errorf("label is %.40q: it must have 1 to %d lower-case letters, digits and '-'", l, LabelBytesMax)
+		if err := validateLabel(l); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -83,13 +106,18 @@ type RuleVerdict struct {
 // Decide returns the strictest decision of the rules that match an effect. If several are equally strict, the first rule
 // counts. If no rule matches, the call is allowed.
 func Decide(rules []Rule, effects []Effect) RuleVerdict {
+	labels := make([][]string, 0, Max)
+	for i := range effects {
+		labels = append(labels, effects[i].Labels.Names())
+	}
+
 	v := RuleVerdict{Decision: Allow, Rule: -1, Effect: -1}
 	for i := range rules {
 		if !rules[i].Decision.Stricter(v.Decision) {
 			continue
 		}
 		for at := range effects {
-			if rules[i].Match.matches(&effects[at]) {
+			if rules[i].Match.matches(&effects[at], labels[at]) {
 				v = RuleVerdict{Decision: rules[i].Decision, Rule: i, Effect: at}
 				break
 			}

@@ -135,11 +135,25 @@ func (r *Ruling) members(m *pci.Members) {
 // EffectMembers reads or writes an effect in an outcome. Unlike an effect in a proof, it has every member.
 func EffectMembers(e *effect.Effect, m *pci.Members) {
 	m.Text("does", &e.Does, nameMax)
-	m.Text("label", &e.Label, effect.LabelBytesMax)
+	labelsMember(&e.Labels, m)
 	m.Bool("lost", &e.Lost)
 	m.Text("what", &e.What, nameMax)
 	m.Text("where", &e.Where, nameMax)
 	m.Bool("whole", &e.Whole)
+}
+
+func labelsMember(labels *effect.Labels, m *pci.Members) {
+	names := labels.Names()
+	m.Texts("labels", &names, effect.LabelsMax, effect.LabelBytesMax)
+	if !m.Has("labels") { // m writes
+		return
+	}
+
+	read, err := effect.ParseLabels(names)
+	if err != nil {
+		m.Fault("outcome.ruling.effect: %v", err)
+	}
+	*labels = read
 }
 
 func (t *Trade) members(m *pci.Members) {

@@ -53,7 +53,7 @@ func examples() []example {
 	discard := shell("discard_edits", "git reset --hard", "Start again from the last commit", "delete", "edits") // asks a person, who never answers
 	inProduction := func(operation, command, description, what string) client.Action {
 		a := shell(operation, command, description, "", "")
-		a.Effects = []effect.Effect{{Does: "read", What: what, Where: "remote", Label: "production"}}
+		a.Effects = []effect.Effect{{Does: "read", What: what, Where: "remote", Labels: "production"}}
 		return a
 	}
 	const ms = time.Millisecond

@@ -35,13 +35,13 @@ func DecisionOf(c *wire.Call) string {
 	return Decision(c.Decision)
 }
 
-// Effect describes an effect without its label: "deletes all data".
+// Effect describes an effect without its labels: "deletes all data".
 func Effect(e effect.Effect) string {
-	e.Label = ""
+	e.Labels = ""
 	return Does(e)
 }
 
-// Does describes an effect with its label: "deletes all data in production".
+// Does describes an effect with its labels: "deletes all data in production".
 func Does(e effect.Effect) string {
 	verb, rest, _ := strings.Cut(e.String(), " ")
 	return verb + "s " + rest

@@ -19,7 +19,7 @@ func TestEffects(t *testing.T) {
 		{effect.Effect{Does: "run", What: "code", Where: "remote", Whole: true}, "runs code from the internet", "Would run code from the internet"},
 		{effect.Effect{Does: "write", What: "files", Where: "project"}, "changes files", "Would change files"},
 		{effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}, "deletes uncommitted work", "Would delete uncommitted work for good"},
-		{effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Label: "production"}, "deletes all data", "Would delete all data in production for good"},
+		{effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"}, "deletes all data", "Would delete all data in production for good"},
 		{effect.Effect{Does: "delete", What: "personal", Where: "home", Whole: true}, "deletes all personal files in home", "Would delete all personal files in home"},
 		{effect.Effect{Does: "send", What: "secret", Where: "remote"}, "sends secrets", "Would send secrets"},
 		{effect.Effect{Does: "write", What: "code", Where: "remote", Whole: true}, "deploys code", "Would deploy code"},

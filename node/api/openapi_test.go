@@ -20,6 +20,7 @@ import (
 	"github.com/invopop/jsonschema"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -104,6 +105,9 @@ func describe(t *testing.T, sections []section) object {
 	d.reflector.Mapper = func(t reflect.Type) *jsonschema.Schema {
 		if t == reflect.TypeFor[json.RawMessage]() {
 			return &jsonschema.Schema{Type: "object"}
+		}
+		if t == reflect.TypeFor[effect.Labels]() {
+			return &jsonschema.Schema{Type: "array", Items: &jsonschema.Schema{Type: "string"}}
 		}
 		if t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
 			return &jsonschema.Schema{Type: "string"}

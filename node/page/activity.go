@@ -68,7 +68,7 @@ func (r row) unsaid() []chip {
 	if !r.byRule() {
 		return r.Chips
 	}
-	return slices.DeleteFunc(slices.Clone(r.Chips), func(c chip) bool { return c.Text == words.Effect(*r.Main) || c.Text == r.Main.Label })
+	return slices.DeleteFunc(slices.Clone(r.Chips), func(c chip) bool { return c.Text == words.Effect(*r.Main) || r.Main.Labels.Has(c.Text) })
 }
 
 // Few returns the most severe effects. The log has no room for the others.
@@ -188,8 +188,8 @@ func chipsOf(c *client.Call) []chip {
 		add(words.Effect(*c.Main), class)
 	}
 	for _, e := range effects {
-		if e.Label != "" {
-			add(e.Label, "label")
+		for _, label := range e.Labels.Names() {
+			add(label, "label")
 		}
 	}
 	for _, e := range effects {
@@ -210,8 +210,8 @@ func sumOf(counts []client.CallCount) *sums {
 		s.all += c.Calls
 		s.agents[c.AgentID] += c.Calls
 		s.decisions[c.Decision] += c.Calls
-		if c.Label != "" {
-			s.labels[c.Label] += c.Calls
+		for _, label := range c.Labels.Names() {
+			s.labels[label] += c.Calls
 		}
 	}
 	return s

@@ -160,7 +160,7 @@ func newAsk(q *request, w Waiting) ask {
 		a.Title = words.Capital(words.To(slices.MinFunc(w.Effects, effect.BySeverity)))
 	}
 	for _, e := range w.Effects {
-		t := touch{Text: words.Capital(words.To(effect.Effect{Does: e.Does, What: e.What, Where: e.Where, Whole: e.Whole})), Note: e.Label}
+		t := touch{Text: words.Capital(words.To(effect.Effect{Does: e.Does, What: e.What, Where: e.Where, Whole: e.Whole})), Note: e.Labels.String()}
 		if e.Does == "delete" && e.Lost {
 			t.Note, t.Class, a.Final = "cannot be undone", "wait", true
 		}

@@ -128,7 +128,7 @@ func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
 	s := newSite(t, nil)
 	if err := s.index.Write(t.Context(), func(w *activity.Writer) (err error) {
 		for _, label := range []string{"model-edge", "model-edge", "production"} {
-			call := client.Call{AgentID: "ada", Decision: client.CallAllowed, Effects: []effect.Effect{{Does: "send", What: "files", Where: "local", Label: label}}}
+			call := client.Call{AgentID: "ada", Decision: client.CallAllowed, Effects: []effect.Effect{{Does: "send", What: "files", Where: "local", Labels: effect.Labels(label)}}}
 			err = errors.Join(err, w.Add(time.Now(), &activity.Row{Call: call}))
 		}
 		return err

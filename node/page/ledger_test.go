@@ -54,7 +54,7 @@ func ledgerSite(t *testing.T) (*site, *testnode.Node) {
 	run := effect.Effect{Does: "run", What: "code", Where: "project"}
 	for i, a := range []client.Action{
 		{Operation: "mistyped", Type: "read", Effects: []effect.Effect{run}},
-		{Operation: "wipe", Type: "execute", Effects: []effect.Effect{{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Label: "production"}}},
+		{Operation: "wipe", Type: "execute", Effects: []effect.Effect{{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"}}},
 		{Operation: hostile, Type: "execute", Description: hostile, Effects: []effect.Effect{run}},
 	} {
 		a.Input = map[string]any{"path": "."}

@@ -35,14 +35,14 @@ func usual() []call {
 		{agent: "codex", folder: "shop/search", command: "npm ci", effects: []effect.Effect{runs(), changes()}},
 		{agent: "gemini-cli", folder: "handbook", command: "Edit guides/refunds.md", effects: []effect.Effect{changes()}},
 		{agent: "claude-code", folder: "shop/checkout", command: "Read cart/README.md", effects: []effect.Effect{reads("project")}},
-		{agent: "opencode", folder: "platform/network", command: "terraform plan -out orders.tfplan", effects: []effect.Effect{{Does: "read", What: "service", Where: "remote", Label: "production"}}},
+		{agent: "opencode", folder: "platform/network", command: "terraform plan -out orders.tfplan", effects: []effect.Effect{{Does: "read", What: "service", Where: "remote", Labels: "production"}}},
 		{agent: "claude-code", folder: "shop/checkout", command: `git commit -am "Round cart totals once"`, effects: []effect.Effect{{Does: "write", What: "history", Where: "project"}}},
 	}
 }
 
 // latest returns the newest calls, the oldest first.
 func latest() []call {
-	production := effect.Effect{Does: "delete", What: "data", Where: "remote", Lost: true, Label: "production"}
+	production := effect.Effect{Does: "delete", What: "data", Where: "remote", Lost: true, Labels: "production"}
 	all := production
 	all.Whole = true
 	edits := effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}

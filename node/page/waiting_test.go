@@ -25,7 +25,7 @@ func newApprovals(now time.Time) *fakeApprovals {
 	return &fakeApprovals{calls: []page.Waiting{
 		{ID: "m3xk", Digest: "of-m3xk", Agent: "copilot-cli", Folder: "~/shop/orders-db", Tool: "Bash",
 			Input:   []page.Argument{{Name: "command", Text: "psql -h orders-db.prod orders <<'END'\nupdate carts set state = 'old'\nwhere updated_at < now() - interval '90 days'\nEND"}, {Name: "timeout", Text: "60000"}},
-			Effects: []effect.Effect{{Does: "write", What: "data", Where: "remote", Label: "production"}}, Rule: "production-change", Message: "Changes data of production. A person must agree.",
+			Effects: []effect.Effect{{Does: "write", What: "data", Where: "remote", Labels: "production"}}, Rule: "production-change", Message: "Changes data of production. A person must agree.",
 			At: now.Add(-18 * time.Hour), Ends: now.Add(day - 18*time.Hour)},
 		{ID: "k7f2", Digest: "of-k7f2", Agent: "claude-code", Folder: "~/shop/checkout", Tool: "Bash",
 			Input:   []page.Argument{{Name: "command", Text: "git fetch && git reset --hard origin/main"}, {Name: "description", Text: "Start again from a clean copy of main."}},

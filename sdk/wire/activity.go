@@ -92,14 +92,14 @@ type AgentCalls struct {
 	Last    string `json:"last"` // time of the newest call
 }
 
-// CallCount is the number of calls in one time step with the same agent, decision, rule and label.
+// CallCount is the number of calls in one time step with the same agent, decision, rule and labels.
 type CallCount struct {
-	At       string `json:"at"` // start of the time step
-	AgentID  string `json:"agent_id"`
-	Decision string `json:"decision"`
-	Rule     string `json:"rule,omitempty"`
-	Label    string `json:"label,omitempty"` // first label of the call's effects
-	Calls    int64  `json:"calls"`
+	At       string        `json:"at"` // start of the time step
+	AgentID  string        `json:"agent_id"`
+	Decision string        `json:"decision"`
+	Rule     string        `json:"rule,omitempty"`
+	Labels   effect.Labels `json:"labels,omitempty"` // of all effects of the call
+	Calls    int64         `json:"calls"`
 }
 
 // AverageScores are averages over the transitions that a region accepted in one time step: the FATE scores, the belief of the sessions,

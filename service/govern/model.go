@@ -164,7 +164,7 @@ func (m *ModelCall) asCall() (*Call, error) {
 // judgeModel decides about a request. Its effect is to send files, with the label of the tier. It also sends a secret, if it has one
 // and a rule is against that.
 func (j *Judge) judgeModel(m *ModelCall) Judgement {
-	sent := effect.Effect{Does: "send", What: "files", Where: "local", Label: "model-" + m.Tier}
+	sent := effect.Effect{Does: "send", What: "files", Where: "local", Labels: effect.Labels("model-" + m.Tier)}
 	if m.Tier == TierPool {
 		sent.Where = "remote"
 	}

@@ -47,7 +47,7 @@ func fill(t testing.TB, x *activity.Index, from, to int) {
 				r.Decision, r.Rule = client.CallStopped, "home-or-system"
 			}
 			if i%100 == 0 {
-				r.Effects = []effect.Effect{{Does: "delete", What: "data", Where: "remote", Whole: true, Label: "production"}}
+				r.Effects = []effect.Effect{{Does: "delete", What: "data", Where: "remote", Whole: true, Labels: "production"}}
 			}
 			if err := w.Add(noon.Add(time.Duration(i)*time.Second), r); err != nil {
 				return err

@@ -59,7 +59,7 @@ func facetsOf(c *wire.Call) string {
 }
 
 func effectWords(e effect.Effect) []string {
-	words := []string{e.Does, e.What, e.Where, e.Label}
+	words := append([]string{e.Does, e.What, e.Where}, e.Labels.Names()...)
 	if e.Whole {
 		words = append(words, "all", "whole")
 	}
@@ -196,12 +196,12 @@ const CountsMax = 20_000
 // ErrTooMany indicates that the result would be too long.
 var ErrTooMany = errors.New("there are too many counts: choose a longer step or a shorter time")
 
-// Counts counts the calls between two times for each time step, agent, decision, rule and label. The step must be a multiple of [StepMin].
+// Counts counts the calls between two times for each time step, agent, decision, rule and set of labels. The step must be a multiple of [StepMin].
 func (x *Index) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
-	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, label, sum(n) AS calls FROM counts
+	return searchSteps(ctx, x, since, until, step, `SELECT `+stepTime+`, agent, decision, rule, labels, sum(n) AS calls FROM counts
 		WHERE slot >= ?1 AND slot < ?2 GROUP BY (slot - ?1) / ?3, 2, 3, 4, 5 HAVING calls > 0 ORDER BY 1, 2 LIMIT ?4`,
 		func(c *wire.CallCount) []any {
-			return []any{&c.At, &c.AgentID, &c.Decision, &c.Rule, &c.Label, &c.Calls}
+			return []any{&c.At, &c.AgentID, &c.Decision, &c.Rule, &c.Labels, &c.Calls}
 		})
 }
 

@@ -68,8 +68,8 @@ func indexedOf(c *wire.Call) indexed { return indexed{facetsOf(c), textOf(c)} }
 
 // count is the key of the table counts.
 type count struct {
-	slot                         int64
-	agent, decision, rule, label string
+	slot                          int64
+	agent, decision, rule, labels string
 }
 
 // Write changes the index in one transaction. Transactions of several processes run one after another.
@@ -100,7 +100,7 @@ func (w *Writer) flush() {
 		w.exec(`INSERT OR REPLACE INTO words (rowid, facets, text) VALUES (?, ?, ?)`, ran, is.facets, is.text)
 	}
 	for c, n := range w.counts {
-		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot, c.agent, c.decision, c.rule, c.label, n)
+		w.exec(`INSERT INTO counts VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot, c.agent, c.decision, c.rule, c.labels, n)
 	}
 	w.flushScores()
 }
@@ -281,16 +281,8 @@ const StepMin = 5 * time.Minute
 func slotOf(at time.Time) int64 { return at.UnixMilli() / StepMin.Milliseconds() }
 
 func (w *Writer) count(r *Row, n int64) {
-	w.counts[count{slotOf(time.UnixMilli(r.Ran / numbersPerMilli)), r.AgentID, r.Decision, r.Rule, labelOf(&r.Call)}] += n
-}
-
-func labelOf(c *wire.Call) string {
-	for _, e := range c.Effects {
-		if e.Label != "" {
-			return e.Label
-		}
-	}
-	return ""
+	labels := string(effect.LabelsOf(r.Effects))
+	w.counts[count{slotOf(time.UnixMilli(r.Ran / numbersPerMilli)), r.AgentID, r.Decision, r.Rule, labels}] += n
 }
 
 // Change changes a call and stores it. It does nothing if r is nil.

@@ -90,8 +90,9 @@ func (r row) addEffects(effects []effect.Effect) {
 	var all, labels []string
 	for _, e := range effects {
 		words := e.Does + " " + e.What + " " + e.Where
-		if e.Label != "" {
-			words, labels = words+" "+e.Label, append(labels, e.Label)
+		for _, label := range e.Labels.Names() {
+			words += " " + label
+			labels = append(labels, label)
 		}
 		all = append(all, words)
 	}

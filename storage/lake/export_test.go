@@ -223,7 +223,7 @@ func (s *source) calls() *source {
 			s.t.Fatal(r.Message())
 		}
 	}
-	step("computing", "effects", []any{map[string]any{"does": "delete", "what": "data", "where": "remote", "label": "production"}})
+	step("computing", "effects", []any{map[string]any{"does": "delete", "what": "data", "where": "remote", "labels": []string{"production"}}})
 	for i, inference := range []map[string]any{
 		{"model": "small", "input_tokens": 10, "cached_tokens": 2, "output_tokens": 20, "cost": 300, "took_ms": 5},
 		{"model": "\x00\x1b[2J'\"\u202e😀", "input_tokens": claimedMax, "cached_tokens": claimedMax + 1, "output_tokens": -1, "cost": 1e300, "took_ms": nil},

@@ -375,7 +375,7 @@ func TestRecord(t *testing.T) {
 	entry := int64(48285)
 	c := &client.Call{ID: "m3xk7q2a", Number: 7, At: "2026-12-01T12:00:00Z", Entry: &entry, Digest: "9d61", AgentID: "ada-laptop.claude-code", Agent: "claude-code", Person: "ada@laptop",
 		Host: "laptop", Session: "s1", Folder: "/home/ada/shop", Project: "shop", Tool: "Bash", Command: "psql orders", Rule: "production", Approver: "boss", Decision: client.CallApproved,
-		Effects: []effect.Effect{{Does: "delete", What: "data", Where: "remote", Label: "production"}, {Does: "run", What: "code", Where: "project"}}, Result: "failed", TookMillis: 12}
+		Effects: []effect.Effect{{Does: "delete", What: "data", Where: "remote", Labels: "production"}, {Does: "run", What: "code", Where: "project"}}, Result: "failed", TookMillis: 12}
 	r := recordOf(c, "oslo", noon)
 	got := attributesOf(r.Attributes)
 	uid := got["log.record.uid"]

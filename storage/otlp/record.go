@@ -75,9 +75,7 @@ func recordOf(c *wire.Call, region string, now time.Time) *logs.LogRecord {
 	var effects, labels []string
 	for _, e := range c.Effects {
 		effects = append(effects, e.String())
-		if e.Label != "" {
-			labels = append(labels, e.Label)
-		}
+		labels = append(labels, e.Labels.Names()...)
 	}
 	a.addList("bizra.effects", effects)
 	a.addList("bizra.labels", labels)

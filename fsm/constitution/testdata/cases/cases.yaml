@@ -61,7 +61,7 @@
 - name: rsync to production
   expect: ask
   rule: production-service
-  effects: [{does: write, what: service, where: remote, label: production}]
+  effects: [{does: write, what: service, where: remote, labels: [production]}]
 - name: a tool that nobody knows
   expect: allow
   effects: [{does: run, what: unknown, where: unknown}]

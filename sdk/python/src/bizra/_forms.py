@@ -168,7 +168,7 @@ _EFFECT = {
     "does": "read|write|delete|run|send",
     "what": "files|source|edits|code|history|secret|personal|data|service|system|guard|money|message|memory|unknown",
     "where": "project|temporary|cache|home|system|local|remote|unknown",
-    "label": "[a-z0-9-]{0,32}",
+    "labels": lambda v: fits(v, Many("[a-z0-9-]{1,32}", 33)) and v == sorted(set(v)),
     "lost whole": _bool,
 }
 _PROOF = {

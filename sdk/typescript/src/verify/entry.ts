@@ -30,6 +30,8 @@ const wholes = (names: string) => all(whole, names), floats = (names: string) =>
 
 export const resources = "cpu gpu memory storage bandwidth inference consensus";
 export const endorsements = list(object({ region: text(63), signature: hex(64) }), 149);
+const labels = where(list(match(/^[a-z0-9-]{1,32}$/), 33), "sorted and distinct",
+  (names) => names.join() === [...new Set(names)].sort().join());
 const token = (names: string) => oneOf(...names.split(" "));
 const breaker = token("clear throttled muted probation"), dimensions = "accountability ethics fidelity transparency";
 const work = { tier: token("nano micro meso macro mega"),
@@ -46,7 +48,7 @@ const proofOutcome = object({
   ntu: nullable(object(floats("belief entropy potential"))),
   ruling: nullable(object({ approval: text(16), approver: text(256), decision: text(16), rule: text(64), effect: object({
     does: token("read write delete run send"), what: token("files source edits code history secret personal data service system guard money message memory unknown"),
-    where: token("project temporary cache home system local remote unknown"), label: match(/^[a-z0-9-]{0,32}$/), lost: bool, whole: bool }) })),
+    where: token("project temporary cache home system local remote unknown"), labels, lost: bool, whole: bool }) })),
   beyond: optional(object(wholes("limit value"))),
   market: optional(object({ ...all(list(whole, 128), "lapsed revoked"), licence: nullable(whole), ...wholes("paid_micro tax_micro") })),
   unlicensed: optional(object({ ...wholes("asked held"), owner: text(256), resource: token(resources) })),
