@@ -2,12 +2,15 @@ package fsm
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -40,11 +43,12 @@ type approval struct {
 	AheadMillis int64    // how far log time was ahead of that clock when the approval was granted
 	Once        bool     // valid for one transition
 	Approver    string   // agent_id of the signer
+	ApproverKey [32]byte // of the signer, because an id can be registered again with another key
 	Granted     int64    // index of the entry that granted it
 	Spent       int64    // index of the entry that used it up or ended it; 0 if none did
 }
 
-// approvals has the approvals of one agent, oldest first.
+// approvals has the approvals of one agent, oldest first. They are deleted when the agent is revoked.
 type approvals struct {
 	_    struct{} `cbor:",toarray"`
 	List []approval
@@ -93,12 +97,16 @@ func (p *approval) covers(effects []effect.Effect, rules []effect.Rule) bool {
 	if !p.standing() {
 		return p.Effects == digestOfEffects(effects)
 	}
+
+	// Otherwise any step could claim the consent of the person who approved a rule.
+	if effect.Decide(rules, effects).Decision != effect.Ask {
+		return false
+	}
 	others := slices.DeleteFunc(slices.Clone(rules), func(r effect.Rule) bool { return r.Decision == effect.Ask && digestOfRule(&r) == p.Effects })
 	return effect.Decide(others, effects).Decision == effect.Allow
 }
 
-// checkApprover checks that the sender may decide about the agent's calls. Operators may decide about every call, and approvers
-// about those of the same owner.
+// checkApprover checks that the sender may decide about the agent's calls.
 func (m *Machine) checkApprover(j *judgement) error {
 	var agent Agent
 	if found, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, j.act.grant.agent), &agent); err != nil {
@@ -106,18 +114,91 @@ func (m *Machine) checkApprover(j *judgement) error {
 	} else if !found {
 		return refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
 	}
-	switch by := &j.sender; {
+	return j.sender.checkApproverOf(&agent)
+}
+
+// checkApproverOf refuses a sender that may not decide about an agent's calls. Operators may decide about every call,
+// and approvers about those of the same owner.
+func (s *sender) checkApproverOf(agent *Agent) error {
+	switch {
 	case agent.RevokedMillis != 0:
 		return refuse(pci.RejectInvariantFailed, reasonAgentRevoked)
-	case by.operator:
-	case !by.agent.Approver:
+	case s.operator:
+	case !s.agent.Approver:
 		return refuse(pci.RejectRoleViolation, reasonNoApprover)
-	case by.agent.ID == agent.ID:
+	case s.agent.ID == agent.ID:
 		return refuse(pci.RejectRoleViolation, reasonApprovesItself)
-	case by.agent.Owner != agent.Owner:
+	case s.agent.Owner != agent.Owner:
 		return refuse(pci.RejectRoleViolation, reasonApprovesOther)
 	}
 	return nil
+}
+
+// approvalReader reads approvals for the state machine and for its views, so that both count the same ones.
+type approvalReader struct {
+	enc    encoding
+	state  store.Getter
+	region *federation.Region
+	rules  []effect.Rule
+}
+
+func (m *Machine) approvalReader() approvalReader {
+	return approvalReader{enc: m.enc, state: m.scratch, region: m.region, rules: m.constitution.Rules}
+}
+
+// approvalReader must not be called before genesis.
+func (v *View) approvalReader() approvalReader {
+	doc := v.doc.doc
+	region, _ := doc.Region(v.region) // the machine adopts no document without its region
+	return approvalReader{enc: v.enc, state: v.snap, region: region, rules: doc.Constitution.Rules}
+}
+
+// authorized reports whether the key that signed an approval could grant it now. If not, the approval is void.
+func (r approvalReader) authorized(p *approval, agentID string) (bool, error) {
+	if p.Approver == outcome.OperatorID(p.ApproverKey) {
+		return r.region.IsOperator(p.ApproverKey), nil
+	}
+
+	var signer sender
+	if _, err := load(r.enc, r.state, stateKeyOf(stateAgent, p.Approver), &signer.agent); err != nil {
+		return false, err
+	}
+	if signer.agent.PublicKey != p.ApproverKey || signer.agent.RevokedMillis != 0 {
+		return false, nil
+	}
+
+	var agent Agent
+	if _, err := load(r.enc, r.state, stateKeyOf(stateAgent, agentID), &agent); err != nil {
+		return false, err
+	}
+	return signer.checkApproverOf(&agent) == nil, nil
+}
+
+// all returns the approvals that the state has for an agent.
+func (r approvalReader) all(agentID string) (*approvals, error) {
+	stored := &approvals{}
+	_, err := load(r.enc, r.state, stateKeyOf(stateApproval, agentID), stored)
+	return stored, err
+}
+
+// withoutVoid returns the approvals of an agent whose signers could still grant them.
+func (r approvalReader) withoutVoid(agentID string) (*approvals, error) {
+	stored, err := r.all(agentID)
+	if err != nil {
+		return nil, err
+	}
+
+	kept := &approvals{}
+	for _, p := range stored.List {
+		authorized, err := r.authorized(&p, agentID)
+		if err != nil {
+			return nil, err
+		}
+		if authorized {
+			kept.List = append(kept.List, p)
+		}
+	}
+	return kept, nil
 }
 
 // grantApproval records a person's approval.
@@ -138,9 +219,11 @@ func (m *Machine) grantApproval(j *judgement) error {
 	}
 	p.AheadMillis = j.at.log - j.at.clock
 	p.Approver, p.Granted = j.env.Sender.AgentID, m.log.Size()
-	key := stateKeyOf(stateApproval, g.agent)
-	var as approvals
-	if _, err := load(m.enc, m.scratch, key, &as); err != nil {
+	p.ApproverKey = j.env.Sender.PublicKey
+
+	// Void approvals go, so that those of a stolen key do not keep the list full.
+	as, err := m.approvalReader().withoutVoid(g.agent)
+	if err != nil {
 		return err
 	}
 	if !as.add(p, j.at) {
@@ -149,7 +232,7 @@ func (m *Machine) grantApproval(j *judgement) error {
 	if as.standing() > StandingMax {
 		return refuse(pci.RejectInvariantFailed, reasonApprovalsFull)
 	}
-	return save(m.enc, m.scratch, key, &as)
+	return save(m.enc, m.scratch, stateKeyOf(stateApproval, g.agent), as)
 }
 
 // endApproval ends the approval of a call, if it has one. The agent itself may do that, because it gains nothing by it.
@@ -190,7 +273,10 @@ func (as *approvals) standing() (n int) {
 func (as *approvals) add(p approval, at moment) bool {
 	i := slices.IndexFunc(as.List, func(o approval) bool { return o.Call == p.Call })
 	if i >= 0 {
-		if o := &as.List[i]; o.Effects == p.Effects && o.UntilMillis == p.UntilMillis && o.Once == p.Once && (o.stands() || !o.standing()) {
+		old := &as.List[i]
+		sameTerms := old.Effects == p.Effects && old.UntilMillis == p.UntilMillis && old.Once == p.Once
+		renews := old.standing() && old.Spent != 0
+		if sameTerms && old.ApproverKey == p.ApproverKey && !renews {
 			return false
 		}
 	} else if len(as.List)-as.standing() >= ApprovalsMax {
@@ -205,38 +291,37 @@ func (as *approvals) add(p approval, at moment) bool {
 	return true
 }
 
-// spendApproval uses the approval that a transition or a memory names, and notes it in the ruling. reason is "" if it may be used.
-func (m *Machine) spendApproval(j *judgement, r *outcome.Ruling) (reason string, err error) {
-	key := stateKeyOf(stateApproval, j.sender.agent.ID)
-	var as approvals
-	if _, err := load(m.enc, m.scratch, key, &as); err != nil {
-		return "", err
+// spendApproval uses the approval that a transition or a memory names, and notes it in the ruling. It refuses the proof
+// if the approval cannot be used.
+func (m *Machine) spendApproval(j *judgement) error {
+	agentID := j.sender.agent.ID
+	reader := m.approvalReader()
+	stored, err := reader.all(agentID)
+	if err != nil {
+		return err
 	}
-	p, reason := as.usable(j.act.work.approval.call, j.act.work.effects, m.constitution.Rules, j.at)
-	if reason != "" {
-		return reason, nil
+	used, err := reader.usable(stored, agentID, &j.act.work, j.at)
+	if err != nil {
+		return err
 	}
-	var signer Agent
-	if _, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, p.Approver), &signer); err != nil || signer.revokedApprover() {
-		return reasonApprovalExpired, err
-	}
-	isMemory := j.act.name == ActionMemoryStore
-	if isMemory && p.standing() { // nobody has read the text
-		return reasonApprovalDiffers, nil
-	}
-	if p.Once || isMemory {
-		p.Spent = m.log.Size()
-		err = save(m.enc, m.scratch, key, &as)
-	}
-	r.Approval, r.Approver = outcome.ApprovalSigned, p.Approver
-	if p.standing() {
-		r.Approval = outcome.ApprovalStanding
-	}
-	return "", err
-}
 
-// revokedApprover reports whether the approvals that an agent signed have ended with its key.
-func (a *Agent) revokedApprover() bool { return a.Approver && a.RevokedMillis != 0 }
+	isMemory := j.act.name == ActionMemoryStore
+	if isMemory && used.standing() { // nobody has read the text
+		return refuse(pci.RejectFateViolation, reasonApprovalDiffers)
+	}
+
+	kind := outcome.ApprovalSigned
+	if used.standing() {
+		kind = outcome.ApprovalStanding
+	}
+	j.out.Ruling = j.act.work.approved(j.out.Ruling, kind, used.Approver)
+
+	if !used.Once && !isMemory {
+		return nil
+	}
+	used.Spent = m.log.Size()
+	return save(m.enc, m.scratch, stateKeyOf(stateApproval, agentID), stored)
+}
 
 // ended reports whether an approval has expired, by the leader's clock or by log time. Log time never goes back, so an
 // operator cannot prolong an approval by setting the clock back.
@@ -244,21 +329,27 @@ func (p *approval) ended(at moment) bool {
 	return !p.standing() && (p.UntilMillis <= at.clock || p.UntilMillis+p.AheadMillis <= at.log)
 }
 
-// usable returns the approval of a call. reason says why it cannot be used, or is "".
-func (as *approvals) usable(call [32]byte, effects []effect.Effect, rules []effect.Rule, at moment) (p *approval, reason string) {
-	i := slices.IndexFunc(as.List, func(o approval) bool { return o.Call == call })
+// usable finds the approval that some work names among those of its agent. The error is a [*pci.Reject] if the work
+// cannot use it.
+func (r approvalReader) usable(stored *approvals, agentID string, w *work, at moment) (*approval, error) {
+	i := slices.IndexFunc(stored.List, func(o approval) bool { return o.Call == w.approval.call })
 	if i < 0 {
-		return nil, reasonApprovalUnknown
+		return nil, refuse(pci.RejectFateViolation, reasonApprovalUnknown)
 	}
-	switch p = &as.List[i]; {
+
+	p := &stored.List[i]
+	authorized, err := r.authorized(p, agentID)
+	switch {
+	case err != nil:
+		return nil, err
 	case p.Spent != 0:
-		return p, reasonApprovalSpent
-	case p.ended(at):
-		return p, reasonApprovalExpired
-	case !p.covers(effects, rules):
-		return p, reasonApprovalDiffers
+		return nil, refuse(pci.RejectFateViolation, reasonApprovalSpent)
+	case p.ended(at) || !authorized:
+		return nil, refuse(pci.RejectFateViolation, reasonApprovalExpired)
+	case !p.covers(w.effects, r.rules):
+		return nil, refuse(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
-	return p, ""
+	return p, nil
 }
 
 // Approved reports whether payload.data of a session.transition names an approval that the agent may use at the given
@@ -269,21 +360,21 @@ func (v *View) Approved(agentID string, data []byte, clockMillis int64) (bool, e
 		return false, nil //nolint:nilerr // such data names no approval
 	}
 	o := pci.ReadObject(value)
-	claimed, effects := readClaimedApproval(o), effect.Read(o)
-	if !claimed.given || v.doc == nil {
+	claimed := &work{approval: readClaimedApproval(o), effects: effect.Read(o)}
+	if !claimed.approval.given || v.doc == nil {
 		return false, nil
 	}
-	var as approvals
-	if _, err := load(v.enc, v.snap, stateKeyOf(stateApproval, agentID), &as); err != nil {
+
+	reader := v.approvalReader()
+	stored, err := reader.all(agentID)
+	if err != nil {
 		return false, err
 	}
-	p, reason := as.usable(claimed.call, effects, v.doc.doc.Constitution.Rules, v.head.at(clockMillis))
-	if reason != "" {
+	_, err = reader.usable(stored, agentID, claimed, v.head.at(clockMillis))
+	if _, refused := errors.AsType[*pci.Reject](err); refused {
 		return false, nil
 	}
-	var signer Agent
-	_, err = load(v.enc, v.snap, stateKeyOf(stateAgent, p.Approver), &signer)
-	return err == nil && !signer.revokedApprover(), err
+	return err == nil, err
 }
 
 // Approval is a person's approval of one call of an agent.
@@ -300,9 +391,14 @@ type Approval struct {
 }
 
 // Approvals lists the approvals of an agent's calls, oldest first, with those that are spent or have expired.
+// It leaves out those whose signer could no longer grant them.
 func (v *View) Approvals(agentID string) ([]Approval, error) {
-	var as approvals
-	if _, err := load(v.enc, v.snap, stateKeyOf(stateApproval, agentID), &as); err != nil {
+	if v.doc == nil {
+		return nil, nil
+	}
+
+	as, err := v.approvalReader().withoutVoid(agentID)
+	if err != nil {
 		return nil, err
 	}
 	list := make([]Approval, 0, len(as.List))

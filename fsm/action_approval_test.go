@@ -10,6 +10,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -302,4 +304,165 @@ func TestStandingApprovalsAreBounded(t *testing.T) {
 	if err != nil || len(list) != fsm.StandingMax+fsm.ApprovalsMax || list[0].Rule != "edits" || list[fsm.StandingMax-1].Rule != "edits" {
 		t.Errorf("alice has %d approvals (%v), want all standing ones and %d others", len(list), err, fsm.ApprovalsMax)
 	}
+}
+
+// useApproval submits a step that names the approval callID(1), in a new session. The prediction must agree.
+func (r *rig) useApproval(agent *testfed.Sender, effects ...effect.Effect) fsm.Receipt {
+	r.t.Helper()
+	id := fmt.Sprint("s", r.index)
+	head := r.walk(agent, id, "active").Head
+	step := agent.Sign("session.transition", computing(id, effects, "approval", callID(1)), head)
+
+	approved, err := r.view().Approved(step.Sender.AgentID, step.Payload.Data.AppendCanonical(nil), r.now)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	predicted, err := fsm.JudgeStep(&r.fed.Document.Constitution, step.Payload.Data, 1, approved)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+
+	receipt := r.submit(step)[0]
+	if receipt.Accepted() != (predicted.Reason == "") {
+		r.t.Errorf("the step got the reason %q, but the prediction was %q", receipt.Reason, predicted.Reason)
+	}
+	return receipt
+}
+
+func wantAccepted(t *testing.T, receipt fsm.Receipt) {
+	t.Helper()
+	if !receipt.Accepted() {
+		t.Fatalf("the step was refused: %s", receipt.Message())
+	}
+}
+
+func (r *rig) revokeAgent(id string) {
+	r.t.Helper()
+	r.want(pci.Success, r.byOperator("agent.revoke", map[string]any{"region": "a", "agent_id": id}))
+}
+
+// registerKey registers an agent with the key that it has now.
+func (r *rig) registerKey(agent *testfed.Sender, owner string, approver bool) {
+	r.t.Helper()
+	r.want(pci.Success, r.byOperator("agent.register", map[string]any{
+		"region": "a", "agent_id": agent.AgentID, "agent_type": "PAT", "owner": owner, "approver": approver,
+		"public_key": fmt.Sprintf("%x", agent.Key.Public()),
+	}))
+}
+
+func (r *rig) replaceKey(agent *testfed.Sender, approver bool) {
+	r.t.Helper()
+	r.revokeAgent(agent.AgentID)
+	agent.Key = testfed.Key("a new key")
+	r.registerKey(agent, "acme", approver)
+}
+
+func TestApprovalsEndWithTheirKeys(t *testing.T) {
+	cases := map[string]struct {
+		byOperator bool
+		change     func(r *rig, agent, signer *testfed.Sender)
+	}{
+		"the approver is revoked": {change: func(r *rig, _, signer *testfed.Sender) { r.revokeAgent(signer.AgentID) }},
+		"it gets a new key":       {change: func(r *rig, _, signer *testfed.Sender) { r.replaceKey(signer, true) }},
+		"an agent gets its id":    {change: func(r *rig, _, signer *testfed.Sender) { r.replaceKey(signer, false) }},
+		"the agent has a new key": {change: func(r *rig, agent, _ *testfed.Sender) { r.replaceKey(agent, false) }},
+		"the operator is removed": {byOperator: true, change: func(r *rig, _, _ *testfed.Sender) {
+			r.adopt(r.fed.Next(func(d *federation.Document) {
+				d.Regions[0].Operators = []federation.Key{testfed.Key("successor").Public()}
+			}))
+		}},
+	}
+	grants := map[string]map[string]any{
+		"standing":  standing("alice", 1, "edits"),
+		"for a day": grant("alice", 1, start+oneDay, false),
+	}
+
+	for name, c := range cases {
+		for kind, data := range grants {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				r := newRig(t, testfed.New(1, 3, testfed.Rules))
+				alice := r.owned("alice", "acme", false)
+				signer := r.owned("boss", "acme", true)
+				deputy := r.owned("deputy", "acme", true)
+				if c.byOperator {
+					r.want(pci.Success, r.byOperator("approval.grant", data))
+				} else {
+					r.want(pci.Success, signer.Sign("approval.grant", data, ""))
+				}
+				wantAccepted(t, r.useApproval(alice, discardsEdits))
+
+				c.change(r, alice, signer)
+				alice.Document = r.fed.Agent("alice", r.now).Document // a new session names the document in force
+				if got := r.useApproval(alice, discardsEdits); !strings.HasPrefix(got.Reason, "approval-") {
+					t.Errorf("a step with the old approval got %v %q, want a refusal", got.Code, got.Reason)
+				}
+				if list, err := r.view().Approvals("alice"); len(list) != 0 || err != nil {
+					t.Errorf("the list has %+v (%v), want no approval", list, err)
+				}
+
+				r.want(pci.Success, deputy.Sign("approval.grant", data, ""))
+				wantAccepted(t, r.useApproval(alice, discardsEdits))
+			})
+		}
+	}
+}
+
+// An agent that registered itself is its own owner, until an operator names another one.
+func TestApprovalsEndWithTheOwner(t *testing.T) {
+	openRegistration := func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
+	r := newRig(t, testfed.New(1, 3, testfed.Rules, openRegistration))
+	alice := r.fed.Agent("alice", r.now)
+	r.walk(alice, "first", "active")
+	r.want(pci.Success, r.owned("boss", "alice", true).Sign("approval.grant", standing("alice", 1, "edits"), ""))
+	wantAccepted(t, r.useApproval(alice, discardsEdits))
+
+	r.registerKey(alice, "acme", false)
+	wantReason(t, r.useApproval(alice, discardsEdits), "approval-expired")
+}
+
+func TestAStolenKeyBlocksNoOtherApprover(t *testing.T) {
+	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	alice := r.owned("alice", "acme", false)
+	thief := r.owned("boss", "acme", true)
+	deputy := r.owned("deputy", "acme", true)
+	for call := range fsm.StandingMax {
+		r.want(pci.Success, thief.Sign("approval.grant", standing("alice", call, "edits"), ""))
+	}
+
+	// This grant equals one of the thief's, but must outlast it.
+	r.want(pci.Success, deputy.Sign("approval.grant", standing("alice", 1, "edits"), ""))
+	r.revokeAgent("boss")
+	wantAccepted(t, r.useApproval(alice, discardsEdits))
+
+	r.want(pci.Success, deputy.Sign("approval.grant", standing("alice", fsm.StandingMax, "edits"), ""))
+}
+
+// No rule of this region asks about running code, or about a person's memory.
+func TestANamedApprovalIsAlwaysChecked(t *testing.T) {
+	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	alice := r.owned("alice", "acme", false)
+	boss := r.owned("boss", "acme", true)
+	wantReason(t, r.useApproval(alice, runsCode), "approval-unknown")
+	wantReason(t, r.useApproval(alice), "approval-unknown")
+
+	once := grant("alice", 1, r.now+minute, true)
+	for _, forOtherEffects := range []map[string]any{standing("alice", 1, "edits"), once} {
+		r.want(pci.Success, boss.Sign("approval.grant", forOtherEffects, ""))
+		wantReason(t, r.useApproval(alice, runsCode), "approval-differs")
+	}
+
+	once["effects"] = asMembers([]effect.Effect{runsCode})
+	r.want(pci.Success, boss.Sign("approval.grant", once, ""))
+	ruling := r.useApproval(alice, runsCode).Ruling
+	if ruling == nil || ruling.Approval != outcome.ApprovalSigned || ruling.Approver != "boss" || ruling.Rule != "" {
+		t.Errorf("the approved step has the ruling %+v, want the signature of boss and no rule", ruling)
+	}
+	wantReason(t, r.useApproval(alice, runsCode), "approval-spent")
+
+	const fact = "The tests need Docker."
+	stored := memory.Store{Scope: "person", Text: textSum(fact)}
+	remembered := note("person", fact, "approval", stored.Call())
+	r.refuses(alice.Sign("memory.store", remembered, ""), "approval-unknown")
+	r.want(pci.Success, boss.Sign("approval.grant", memoryGrant("alice", stored, r.now+minute), ""))
+	r.want(pci.Success, alice.Sign("memory.store", remembered, ""))
 }

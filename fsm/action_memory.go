@@ -1,9 +1,7 @@
 package fsm
 
 import (
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/memory"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -31,6 +29,7 @@ func (t *MemoryText) key() []byte { return stateKeyOf(stateMemoryText, string(t.
 func (a *action) readMemory(o *pci.Object) {
 	a.memory = memory.ReadStore(o)
 	a.work.effects, a.work.approval = memory.Effects(a.memory.Scope), readClaimedApproval(o)
+	a.work.approval.click = false // a click approves no memory
 }
 
 // StoredMemory returns the memory that the entry stored. ok is false if it stored none. The memory's id is the digest of the envelope,
@@ -117,27 +116,21 @@ func (m *Machine) replaceMemory(id string, rec *Memory) error {
 }
 
 // judgeMemory applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
-func (m *Machine) judgeMemory(j *judgement) (err error) {
-	w, rules := &j.act.work, m.constitution.Rules
-	v := effect.Decide(rules, w.effects)
-	if v.Decision == effect.Allow {
-		return nil
-	}
-	j.out.Ruling = &outcome.Ruling{Rule: rules[v.Rule].Name, Decision: v.Decision, Effect: w.effects[v.Effect]}
-	var reason string
+// An approval that the memory names must be valid even if no rule asks, see [action.usesApproval].
+func (m *Machine) judgeMemory(j *judgement) error {
+	w := &j.act.work
+	ruling, reason := w.ruling(m.constitution.Rules)
+	j.out.Ruling = ruling
+
 	switch {
-	case v.Decision == effect.Deny:
-		reason = reasonFateRule
+	case reason != "":
+		return refuse(pci.RejectFateViolation, reason)
 	case !w.approval.given:
-		reason = reasonApprovalNeeded
+		return nil
 	case hexOf(w.approval.call[:]) != j.act.memory.Call():
-		reason = reasonApprovalDiffers
-	default:
-		if reason, err = m.spendApproval(j, j.out.Ruling); err != nil || reason == "" {
-			return err
-		}
+		return refuse(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
-	return refuse(pci.RejectFateViolation, reason)
+	return m.spendApproval(j)
 }
 
 func (s *sender) mayForget(rec *Memory) bool {

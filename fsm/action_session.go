@@ -187,6 +187,9 @@ func (m *Machine) revokeAgent(id string, t int64) error {
 	}
 	m.agents.registry++
 	a.RevokedMillis = t
+
+	// The id can be registered again, but the approvals were for the holder of this key.
+	m.scratch.Delete(stateKeyOf(stateApproval, id))
 	return save(m.enc, m.scratch, key, &a)
 }
 

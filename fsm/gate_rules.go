@@ -45,14 +45,29 @@ func readCallID(o *pci.Object, name, text string) (call [32]byte) {
 const operationRead = "read"
 
 // ruling applies the rules to a transition. r is nil if no rule matched, and reason is "" if the rules allow it.
+// If the transition names a signed approval, the caller must check that too.
 func (a *action) ruling(rules []effect.Rule) (r *outcome.Ruling, reason string) {
 	w := &a.work
-	if a.step.To != session.Computing {
+	switch a.step.To {
+	case session.Computing:
+		if w.effects == nil && w.operation.Type != operationRead {
+			return nil, reasonEffects
+		}
+		return w.ruling(rules)
+	case session.Suspended:
+		// It records a call that has run or was stopped. A refusal could not prevent anything.
+		return nil, ""
+	default:
+		// If the step were accepted, it would look as if the rules had passed its effects or checked its approval.
+		if len(w.effects) > 0 || w.approval.given {
+			return nil, reasonEffectsState
+		}
 		return nil, ""
 	}
-	if w.effects == nil && w.operation.Type != operationRead {
-		return nil, reasonEffects
-	}
+}
+
+// ruling applies the rules to the effects of a transition or a memory. The results are those of [action.ruling].
+func (w *work) ruling(rules []effect.Rule) (r *outcome.Ruling, reason string) {
 	v := effect.Decide(rules, w.effects)
 	if v.Decision == effect.Allow {
 		return nil, ""
@@ -64,9 +79,31 @@ func (a *action) ruling(rules []effect.Rule) (r *outcome.Ruling, reason string) 
 	case w.approval.click:
 		r.Approval = outcome.ApprovalClick
 		return r, ""
+	case w.approval.given:
+		return r, ""
 	default:
 		return r, reasonApprovalNeeded
 	}
+}
+
+// usesApproval reports whether a transition passes only if its signed approval is valid. That does not depend on the
+// region's rules: an agent's machine may have stricter ones, and only the region can tell it whether a person signed.
+func (a *action) usesApproval() bool {
+	return a.step.To == session.Computing && a.work.approval.given
+}
+
+// approved returns the ruling of work that has used a signed approval. r is that of the rules, or nil.
+func (w *work) approved(r *outcome.Ruling, kind, approver string) *outcome.Ruling {
+	if len(w.effects) == 0 {
+		return nil // a ruling is about an effect, and no rule anywhere can ask about work without one
+	}
+	if r == nil {
+		r = &outcome.Ruling{Decision: effect.Allow, Effect: w.effects[0]}
+	}
+
+	r.Approval = kind
+	r.Approver = approver
+	return r
 }
 
 // StepVerdict is the judgement of a transition under a constitution.
@@ -93,8 +130,12 @@ func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, appr
 	}
 	var v StepVerdict
 	v.Ruling, v.Reason = a.ruling(con.Rules)
-	if v.Reason == reasonApprovalNeeded && a.work.approval.given && approved {
-		v.Ruling.Approval, v.Reason = outcome.ApprovalSigned, ""
+	if v.Reason == "" && a.usesApproval() {
+		if approved {
+			v.Ruling = a.work.approved(v.Ruling, outcome.ApprovalSigned, "")
+		} else {
+			v.Reason = reasonApprovalNeeded
+		}
 	}
 	if v.Reason != "" {
 		v.Message = explainRules(v.Ruling, v.Reason, ruleMessage(con, v.Ruling))
@@ -121,14 +162,12 @@ func ruleMessage(con *constitution.Constitution, r *outcome.Ruling) string {
 func (m *Machine) judgeRules(j *judgement) error {
 	r, reason := j.act.ruling(m.constitution.Rules)
 	j.out.Ruling = r
-	if claimed := &j.act.work.approval; reason == reasonApprovalNeeded && claimed.given {
-		var err error
-		if reason, err = m.spendApproval(j, r); err != nil {
-			return err
-		}
-	}
 	if reason != "" {
 		return refuse(pci.RejectFateViolation, reason)
+	}
+
+	if j.act.usesApproval() {
+		return m.spendApproval(j)
 	}
 	return nil
 }
@@ -136,7 +175,8 @@ func (m *Machine) judgeRules(j *judgement) error {
 // fromRules reports whether a refusal comes from the constitution's rules, and so does not count against the agent.
 func fromRules(reason string) bool {
 	switch reason {
-	case reasonFateRule, reasonEffects, reasonApprovalNeeded, reasonApprovalUnknown, reasonApprovalExpired, reasonApprovalSpent, reasonApprovalDiffers:
+	case reasonFateRule, reasonEffects, reasonEffectsState,
+		reasonApprovalNeeded, reasonApprovalUnknown, reasonApprovalExpired, reasonApprovalSpent, reasonApprovalDiffers:
 		return true
 	}
 	return false

@@ -77,6 +77,38 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 	}
 }
 
+func TestEffectsOutsideComputing(t *testing.T) {
+	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	alice := r.registered("alice")
+	head := r.walk(alice, "s", "active").Head
+	claims := [][]any{
+		{"effects", asMembers([]effect.Effect{deletesHome})},
+		{"effects", asMembers([]effect.Effect{runsCode})},
+		{"approval", callID(1)},
+	}
+
+	for _, state := range strings.Fields("suspended resumed active failed recovered active " +
+		"computing validated committed terminated") {
+		data := to("s", state)
+		switch state {
+		case "computing":
+		case "suspended": // the record of a call that has run, or was stopped
+			data = to("s", state, "effects", asMembers([]effect.Effect{deletesHome}), "approval", callID(1))
+		default:
+			for _, claim := range claims {
+				step := alice.Sign("session.transition", to("s", state, claim...), head)
+				wantReason(t, r.want(pci.RejectFateViolation, step), "effects-not-judged")
+			}
+		}
+
+		receipt := r.want(pci.Success, alice.Sign("session.transition", data, head))
+		if receipt.Ruling != nil {
+			t.Errorf("the step to %s has the ruling %+v, want none", state, receipt.Ruling)
+		}
+		head = receipt.Head
+	}
+}
+
 // An agent whose commands fail or are denied is still honest. It must not be locked out.
 func TestFailuresAndDenialsLockNobodyOut(t *testing.T) {
 	const calls = 100 // in a minute, which is more than the refusals that another agent may have

@@ -52,7 +52,7 @@ func gates() []gate {
 		{"head", pci.RejectStateMismatch, "", false, draft(func(d *pci.Draft) { d.StateHash = strings.Repeat("a", 64) })},
 		{"rules", pci.RejectFateViolation, "fate-rule-denies", false, member("effects", []any{map[string]any{"does": "send", "what": "secret", "where": "remote"}})},
 		{"fate", pci.RejectFateViolation, "fate-below-min", true, member("operation_type", "read")}, // but it runs code
-		{"step", pci.RejectInvariantFailed, session.ReasonStepNotAllowed, false, member("to", session.Committed.String())},
+		{"step", pci.RejectInvariantFailed, session.ReasonStepNotAllowed, false, (*offender).skip},
 		{"budget", pci.RejectBudgetExceeded, "budget-exceeded", false, member("use", map[string]any{"tokens": 1_000_000})},
 		{"licence", pci.RejectADLInvalidTx, "unlicensed", false, member("resource", map[string]any{"type": "gpu", "quantity": 1})},
 		{gateGini, pci.RejectADLGiniExceeded, string(market.ReasonGini), false, (*offender).hoard},
@@ -157,6 +157,11 @@ func (o *offender) step(members map[string]any, change ...func(*pci.Draft)) *pro
 	data := testfed.Transition(o.agent.AgentID, session.Computing.String())
 	maps.Copy(data, members)
 	return o.sign(o.agent, purposeStep, fsm.ActionSessionTransition, data, o.head, change...)
+}
+
+// skip goes to a state that does not follow the session's. With effects, an earlier gate would refuse that.
+func (o *offender) skip() *proof {
+	return o.step(map[string]any{"to": session.Committed.String(), "effects": []any{}})
 }
 
 // forge changes a proof after it was signed.

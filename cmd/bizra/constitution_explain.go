@@ -142,7 +142,7 @@ func writeVerdict(w io.Writer, v *gate.Verdict, claims gate.Claims, limits budge
 }
 
 func writeStep(w io.Writer, v *fsm.StepVerdict, mark func(bool) string) {
-	if r := v.Ruling; r != nil {
+	if r := v.Ruling; r != nil && r.Rule != "" {
 		fmt.Fprintf(w, "rules        %s matches %q and decides %s: %s\n", r.Rule, r.Effect, r.Decision, mark(v.Reason == ""))
 	} else {
 		fmt.Fprintf(w, "rules        none matches: %s\n", mark(v.Reason == ""))

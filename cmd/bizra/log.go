@@ -32,7 +32,7 @@ With --node or $BIZRA_NODE it shows the calls of all agents of a region. The reg
   waiting     for a person: "bizra approve"     approved     by a person
   would stop  in the mode "observe"             unchecked    the agent CLI did not ask
   asked       this attempt only asked for an approval, and another one has the outcome
-  not judged  it was allowed, but the guard does not know the tool
+  not judged  it was allowed, but the guard does not know the tool; or the region only recorded it
   …, failed   it ran, and its tool reported a fault or its output shows a failed check
   …, refused  a person refused it in the agent CLI
   …, not run  the agent CLI did not run it

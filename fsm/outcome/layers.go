@@ -8,10 +8,11 @@ import (
 	"github.com/bizra/bizra/fsm/ntu"
 )
 
-// Ruling is the rule of the constitution that matched a transition into computing.
+// Ruling is the rule of the constitution that matched a transition into computing. If none matched, but the
+// transition used a signed approval, Rule is empty, Decision is allow, and Effect is the first effect.
 type Ruling struct {
 	Rule     string          `json:"rule"`
-	Decision effect.Decision `json:"decision"`           // ask or deny
+	Decision effect.Decision `json:"decision"`           // ask, deny or allow
 	Effect   effect.Effect   `json:"effect"`             // the effect that the rule matched
 	Approval string          `json:"approval,omitempty"` // click, signed or standing, if a person approved the call
 	Approver string          `json:"approver,omitempty"` // agent_id of the signer

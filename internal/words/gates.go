@@ -79,7 +79,7 @@ func Found(e *wire.Entry, gate wire.Gate) Finding {
 // allowed says what the rules allowed a step to do.
 func allowed(e *wire.Entry) Finding {
 	switch ruling := e.Receipt.Ruling; {
-	case ruling != nil:
+	case ruling != nil && ruling.Rule != "":
 		return finding("may _: a person approved it, as rule _ requires", claimed(ruling.Effect), Part{Text: ruling.Rule})
 	case e.Sent == nil, e.Action == "memory.store":
 		return finding("no rule is against it")

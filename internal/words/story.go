@@ -40,6 +40,8 @@ func story(c *wire.Call) []string {
 		return []string{who + " wanted to " + wanted + ", and " + cmp.Or(c.ApprovedBy, approvedBy(c.Approver)) + " approved it." + result(c), c.Message}
 	case wire.CallObserved:
 		return []string{"A rule is against this call. The guard only observed, so it did not stop it." + result(c), c.Message}
+	case wire.CallUnjudged:
+		return []string{"The region only recorded this call, and did not apply its rules to it." + result(c)}
 	case wire.CallUnchecked:
 		return []string{"The agent’s program did not ask before the call ran." + result(c)}
 	}

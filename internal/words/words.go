@@ -18,8 +18,11 @@ import (
 
 // Decision returns the words for one of [wire.CallDecisions].
 func Decision(d string) string {
-	if d == wire.CallObserved {
+	switch d {
+	case wire.CallObserved:
 		return "would stop"
+	case wire.CallUnjudged:
+		return "not judged"
 	}
 	return d
 }

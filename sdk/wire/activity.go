@@ -16,11 +16,14 @@ const (
 	CallApproved  = "approved"  // by a person
 	CallObserved  = "observed"  // it ran although a rule matched, because the hook only observes or was changed
 	CallUnchecked = "unchecked" // it ran, and the agent CLI had not asked
+	CallUnjudged  = "unjudged"  // the region recorded it without applying the rules; it may have run
 )
 
 // CallDecisions lists the values of [Call.Decision].
 func CallDecisions() []string {
-	return []string{CallAllowed, CallStopped, CallWaiting, CallAsked, CallApproved, CallObserved, CallUnchecked}
+	return []string{
+		CallAllowed, CallStopped, CallWaiting, CallAsked, CallApproved, CallObserved, CallUnchecked, CallUnjudged,
+	}
 }
 
 // Call is one action of an agent, or one that it was not allowed to do: a tool call, or an action of a program that uses an SDK.

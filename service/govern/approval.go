@@ -265,7 +265,8 @@ func (g *Governor) endApproval(ctx context.Context, agentID, call string) error 
 	return r.Err()
 }
 
-// spend uses a signed approval. It submits the transition to computing, and returns nil if the region accepted it.
+// spend uses a signed approval. It submits the transition to computing, and returns nil if the region
+// confirms that a person signed it.
 // The transition has its own session, so it does not wait for the outbox.
 //
 // Each attempt submits a new transition and trusts only its receipt, because an agent can write any file in the home.
@@ -283,6 +284,15 @@ func (g *Governor) spend(ctx context.Context, w *ApprovalRequest, n *runningCall
 	if len(i.Proofs) != 1 || i.Proofs[0].Name != pci.Success.String() {
 		return errors.Join(fmt.Errorf("the region refused the approval: %s", i.Proofs[0].Message), durable.RemoveIfExists(g.waitingPath(w.ID)))
 	}
+
+	// That the region accepted the step says only that its own rules allow the call.
+	receipt := i.Proofs[0]
+	if receipt.approval != client.ApprovalSigned {
+		unconfirmed := errors.New("the region did not confirm the approval")
+		return errors.Join(unconfirmed, durable.RemoveIfExists(g.waitingPath(w.ID)))
+	}
+
+	w.Approver = receipt.approver // the file may name anybody
 	n.use(w.Call, i.Session, *w)
 	if w.Once {
 		return durable.RemoveIfExists(g.waitingPath(w.ID))

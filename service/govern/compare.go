@@ -43,6 +43,8 @@ type Logged struct {
 	Result string // "" if the proof has none
 	Click  bool   // the user approved the call in the agent CLI
 	answer string // see [answerDigest]
+
+	unsigned bool // it records a call that neither used a signed approval nor waited for one
 }
 
 // LoggedIn reads the data of a proof. The ID is "" if the proof is not about a call in a log.
@@ -52,6 +54,12 @@ func LoggedIn(data pci.Value) (l Logged) {
 	home, _, _ := strings.Cut(strings.TrimPrefix(text(data, "session"), "hook-"), "-")
 	l = Logged{ID: text(log, "id"), At: text(meta, "at"), home: home, Digest: text(log, "digest"), Result: text(meta, "result"), Click: text(data, "approval") == ApprovalClick}
 	l.answer = text(meta, "answer")
+
+	_, isCall := data.Get("effects")
+	namesSigned := text(data, "approval") != "" && !l.Click
+	waited := text(meta, "awaits") != ""
+	l.unsigned = isCall && !namesSigned && !waited
+
 	f, judged := data.At("observation").Float64()
 	switch verdict := text(meta, "verdict"); {
 	case l.Result != "":
@@ -71,6 +79,8 @@ func (g *Governor) Compare(r *LogLine, l Logged) string {
 	case l.ID != r.ID || l.Digest != g.LogDigest(r):
 		return "call or decision"
 	case r.Approval == ApprovalClick && !l.Click:
+		return "approval"
+	case r.Approval != "" && r.Approval != ApprovalClick && l.unsigned:
 		return "approval"
 	case r.Result != "" && l.Result != "" && r.Result != l.Result:
 		return "result"

@@ -125,7 +125,11 @@ func (c *policyCache) decode(text []byte) *Policy {
 		return c.policy
 	}
 	var p Policy
-	if json.Unmarshal(text, &p) != nil || len(p.Rules) == 0 || p.Region == "" && p.Source != sourceOfDefault() {
+	if json.Unmarshal(text, &p) != nil || p.Region == "" && p.Source != sourceOfDefault() {
+		return nil
+	}
+	hasPinnedRules := p.Pinned != nil && len(p.Pinned.Rules) > 0
+	if len(p.Rules) == 0 && !hasPinnedRules {
 		return nil // without rules, every call would run
 	}
 	if p.Pinned != nil && len(p.lacks(p.Pinned)) > 0 {

@@ -374,7 +374,7 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 	meta := data.At("meta")
 	_, reported := data.Get("observation")
 	ruling := receipt.Ruling
-	if ruling != nil {
+	if ruling != nil && ruling.Rule != "" {
 		r.Rule, r.Main = ruling.Rule, &ruling.Effect
 	} else if len(r.Effects) > 0 {
 		r.Main = new(slices.MinFunc(r.Effects, effect.BySeverity))
@@ -408,6 +408,8 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 		r.Decision = wire.CallStopped
 	case to == session.Suspended && verdict != "":
 		r.Decision, r.Rule = wire.CallObserved, text(meta, "rule")
+	case to != session.Computing && len(r.Effects) > 0: // accepted, but the rules were not applied
+		r.Decision = wire.CallUnjudged
 	default:
 		r.Decision = wire.CallAllowed
 	}

@@ -31,6 +31,9 @@ func sign(ctx context.Context, c *client.Client, s client.Sender, payload string
 	return must(c.Complete(ctx, p, s)).Submission()
 }
 
+const activate = `{"action": "session.transition", "data": {"session": "build-17", "to": "active", "operation": "begin",
+	"operation_type": "session", "input": {}, "meta": {"description": "begins the work"}}}`
+
 const step = `{"action": "session.transition", "data": {"session": "build-17", "to": %q, "operation": "use_shell", "operation_type": "execute",
 	"input": {"command": %q}, "effects": [{"does": %q, "what": "files", "where": %q, "whole": true}], "meta": {"description": "builds the release"}}}`
 
@@ -97,7 +100,7 @@ func ExampleClient_Submit() {
 
 	for _, payload := range []string{
 		`{"action": "session.open", "data": {"session": "build-17"}}`,
-		fmt.Sprintf(step, "active", "make", "write", "project"),
+		activate,
 		fmt.Sprintf(step, "computing", "rm -rf /", "delete", "system"),
 	} {
 		receipt := must(c.Submit(ctx, sign(ctx, c, signer, payload)))
@@ -229,7 +232,7 @@ func ExampleClient_Approve() {
 		"input": "as agreed", "meta": {"description": "git checkout ."}, "effects": [{"does": "delete", "what": "edits", "where": "project"}], "approval": "` + call + `"}}`
 
 	must(c.Submit(ctx, sign(ctx, c, agent, `{"action": "session.open", "data": {"session": "build-17"}}`)))
-	must(c.Submit(ctx, sign(ctx, c, agent, fmt.Sprintf(step, "active", "make", "write", "project"))))
+	must(c.Submit(ctx, sign(ctx, c, agent, activate)))
 	fmt.Println(must(c.Submit(ctx, sign(ctx, c, agent, discard))).Reason)
 	grant := client.Grant{Call: call, AgentID: "builder", Effects: effects, Until: time.Now().Add(time.Hour), Once: true}
 	fmt.Println(must(c.Approve(ctx, grant, operator)).Name)

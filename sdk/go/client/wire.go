@@ -142,6 +142,7 @@ const (
 	CallObserved        = wire.CallObserved
 	CallStopped         = wire.CallStopped
 	CallUnchecked       = wire.CallUnchecked
+	CallUnjudged        = wire.CallUnjudged
 	CallWaiting         = wire.CallWaiting
 	CertificatesMax     = wire.CertificatesMax
 	DecidedByAgent      = wire.DecidedByAgent

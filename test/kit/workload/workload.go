@@ -204,10 +204,13 @@ func OpenStep(region, id string) Step {
 // TransitionStep returns a step from a head to a state. It has the description that FATE requires, and the effect that a step to computing
 // must declare.
 func TransitionStep(id, to, head, reason string) Step {
-	return Step{Action: "session.transition", Head: head, Data: map[string]any{"session": id, "to": to, "reason": reason,
+	step := Step{Action: "session.transition", Head: head, Data: map[string]any{"session": id, "to": to, "reason": reason,
 		"operation": "load_step", "operation_type": "control", "intent": "load step", "input": map[string]any{"to": to},
-		"effects": []any{map[string]any{"does": "run", "what": "code", "where": "project"}},
-		"meta":    map[string]any{"description": "one step of a session under load"}}}
+		"meta": map[string]any{"description": "one step of a session under load"}}}
+	if to == "computing" {
+		step.Data["effects"] = []any{map[string]any{"does": "run", "what": "code", "where": "project"}}
+	}
+	return step
 }
 
 // RegisterStep returns the step with which an operator registers an agent of type PAT.

@@ -1,0 +1,133 @@
+package govern
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/testnode"
+	"github.com/bizra/bizra/test/kit/testfed"
+)
+
+// laptopOf returns a home whose approver has signed the default rules.
+func laptopOf(t *testing.T, n *testnode.Node) *Governor {
+	t.Helper()
+	home, key := signedHome(t, Enforce)
+	succeed(t, home.Configure(func(c *Config) { c.Nodes = []string{n.URL} }))
+	succeed(t, home.Sign(key, nil, SettingNodes))
+	return home
+}
+
+// containerOf returns a home that has pinned a document with the rules of [testfed.Rules].
+func containerOf(t *testing.T, n *testnode.Node) *Governor {
+	t.Helper()
+	pinned := testfed.New(1, 1, testfed.Rules).Document
+	target, err := url.Parse(n.URL)
+	succeed(t, err)
+
+	routes := http.NewServeMux()
+	routes.Handle("/", httputil.NewSingleHostReverseProxy(target))
+	routes.HandleFunc("/v1/documents/", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", client.MediaJSON)
+		w.Write(pinned.Canonical())
+	})
+	node := httptest.NewServer(routes)
+	t.Cleanup(node.Close)
+
+	pin := fmt.Sprintf("%x", pinned.Digest())
+	home, err := OpenAlone(t.TempDir()+"/volume", []string{node.URL}, pin, "shop.bot", testfed.Key("bot"))
+	succeed(t, err)
+	return home
+}
+
+// TestOnlyTheMachineAsks uses a region that would accept the call without any approval.
+//
+//test:e2e
+func TestOnlyTheMachineAsks(t *testing.T) {
+	asking := func(r effect.Rule) bool { return r.Decision == effect.Ask }
+	every := func(effect.Rule) bool { return true }
+
+	for name, c := range map[string]struct {
+		open    func(*testing.T, *testnode.Node) *Governor
+		removed func(effect.Rule) bool // from the region's rules
+		rule    string
+	}{
+		"signed rules":                          {laptopOf, asking, "uncommitted-work"},
+		"pinned rules":                          {containerOf, asking, "edits"},
+		"pinned rules, and the region has none": {containerOf, every, "edits"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			node := region(t, func(d *federation.Document) {
+				d.Constitution.Rules = slices.DeleteFunc(slices.Clone(d.Constitution.Rules), c.removed)
+			})
+			home := c.open(t, node)
+			_, err := home.Refresh(t.Context())
+			succeed(t, err)
+
+			attempt := func() Decision {
+				call := eventFor(t, bashBefore("s", newLogID(), askedCommand))
+				call.Agent = "bot"
+				return home.Before(t.Context(), call)
+			}
+			wantWaiting := func(when string) *ApprovalRequest {
+				decision := attempt()
+				request, err := home.WaitingCall(decision.Approval)
+				if err != nil || decision.Rule != c.rule {
+					t.Fatalf("%s: %+v, want that the call waits because of %s", when, decision, c.rule)
+				}
+				request.Approver = "a name from the file"
+				return request
+			}
+			forge := func(request *ApprovalRequest) {
+				succeed(t, home.Approve(request, time.Now().Add(time.Hour), false))
+			}
+
+			forge(wantWaiting("at first"))
+			request := wantWaiting("after the file was edited")
+
+			approve(t, node, home, request, true)
+			if decision := attempt(); decision.Verdict != effect.Allow {
+				t.Fatalf("after a signature: %+v, want that the call runs", decision)
+			}
+			records := logged(t, home)
+			signer := client.Operator(node.Operator).AgentID
+			if got := records[len(records)-1].Approver; got != signer {
+				t.Errorf("the log names the approver %q, want %s", got, signer)
+			}
+
+			forge(request)
+			wantWaiting("after the file of the spent approval was put back")
+		})
+	}
+}
+
+func TestTheLogCannotAddASignature(t *testing.T) {
+	home := newHome(t)
+	record := &LogLine{ID: newLogID(), Approval: strings.Repeat("ab", 32)}
+
+	for name, c := range map[string]struct{ approval, awaits, differs string }{
+		"nobody was asked":        {differs: "approval"},
+		"a click":                 {approval: ApprovalClick, differs: "approval"},
+		"the attempt that waited": {awaits: record.Approval},
+		"the attempt that ran":    {approval: record.Approval},
+	} {
+		line := map[string]any{"id": record.ID, "digest": home.LogDigest(record)}
+		meta := map[string]any{"log": line, "awaits": c.awaits}
+		data, err := pci.FromGo(map[string]any{"effects": []any{}, "approval": c.approval, "meta": meta})
+		succeed(t, err)
+
+		if got := home.Compare(record, LoggedIn(data)); got != c.differs {
+			t.Errorf("%s: the log differs from the proof in %q, want %q", name, got, c.differs)
+		}
+	}
+}

@@ -1,0 +1,42 @@
+package activity
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// The region has accepted each of these steps, without a ruling.
+func TestOnlyJudgedCallsAreAllowed(t *testing.T) {
+	for _, c := range []struct {
+		to   session.State
+		data string
+		want string
+	}{
+		{session.Computing, `{}`, wire.CallAllowed},
+		{session.Suspended, `{}`, wire.CallUnjudged},
+		{session.Suspended, `{"approval":"click"}`, wire.CallUnjudged},
+		{session.Suspended, `{"meta":{"result":"done"}}`, wire.CallUnjudged},
+		{session.Suspended, `{"meta":{"result":"refused"}}`, wire.CallStopped},
+		{session.Suspended, `{"meta":{"verdict":"withheld"}}`, wire.CallStopped},
+		{session.Suspended, `{"meta":{"verdict":"allowed"}}`, wire.CallObserved},
+	} {
+		data, err := pci.Parse([]byte(c.data), pci.Limits{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		row := Row{Call: wire.Call{
+			Effects: []effect.Effect{{Does: "delete", What: "files", Where: "home", Whole: true}},
+			Result:  text(data, "meta", "result"),
+		}}
+		row.decide(&fsm.Receipt{}, data, c.to)
+		if row.Decision != c.want {
+			t.Errorf("a step to %v with %s is listed as %s, want %s", c.to, c.data, row.Decision, c.want)
+		}
+	}
+}
