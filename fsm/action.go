@@ -93,6 +93,7 @@ type work struct {
 	task           budget.Task
 	use            budget.Use
 	spent          budget.Amount
+	serial         serial
 	gap            float64
 	hasGap         bool
 	observation    float64
@@ -429,6 +430,7 @@ func (a *action) readTransition(o *pci.Object) {
 		_ = use.Done()
 	}
 	w.spent = readSpent(o)
+	w.serial = readSerial(o)
 	a.readNeeds(o)
 }
 

@@ -126,6 +126,9 @@ func (m *Machine) decide(j *judgement, res *Result) (limited bool, err error) {
 		}
 		m.reportVoters(j.act, res)
 	}
+	if err := m.countSerial(j); err != nil {
+		return false, err
+	}
 	return false, m.recordConduct(j)
 }
 

@@ -67,6 +67,9 @@ const (
 
 	stateOwnerSpending = "spending/owner/" // ‖ owner
 	stateAgentSpending = "spending/agent/" // ‖ agent_id
+
+	stateNumbering = "numbering/" // ‖ agent_id ‖ 0 ‖ machine
+	stateGap       = "gap/"       // ‖ time of its newest gap ‖ agent_id ‖ 0 ‖ machine: the part after the time
 )
 
 func stateKeyOf(name, id string) []byte {

@@ -153,7 +153,28 @@ func printAgent(w io.Writer, a *client.AgentRecord) {
 	if a.Until != 0 {
 		fmt.Fprintf(w, "restricted\tuntil %s\n", a.Until)
 	}
+	for _, machine := range a.Machines {
+		heard := words.LogTime(machine.HeardAt.String())
+		fmt.Fprintf(w, "machine\t%s: records up to number %d, the last at %s\n", machine.Machine, machine.Highest, heard)
+		printGaps(w, &machine)
+	}
 	fmt.Fprintf(w, "as of\t%s\n", words.LogTime(a.LogTime.String()))
+}
+
+// printGaps prints a line for each range of records that the region has not received from a machine.
+func printGaps(w io.Writer, machine *client.Numbering) {
+	for _, gap := range machine.Gaps {
+		missing := fmt.Sprintf("records %d to %d are missing", gap.First, gap.Last)
+		switch gap.Last {
+		case gap.First:
+			missing = fmt.Sprintf("record %d is missing", gap.First)
+		case 0:
+			missing = fmt.Sprintf("it began to count anew, so records from %d on may be missing", gap.First)
+		}
+
+		since := words.LogTime(gap.Since.String())
+		fmt.Fprintf(w, "GAP\t%s on machine %s: %s, since %s\n", visible(machine.AgentID), machine.Machine, missing, since)
+	}
 }
 
 func revoked(a *client.Agent) string {

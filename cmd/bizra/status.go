@@ -83,6 +83,9 @@ func printStatus(out io.Writer, s *client.Status) {
 	if b := s.Breakers; b != (client.BreakerCounts{}) {
 		fmt.Fprintf(w, "breaker\t%s throttled, %d muted, %d on probation\n", words.Count(b.Throttled, "agent", "agents"), b.Muted, b.Probation)
 	}
+	for _, machine := range s.Gaps {
+		printGaps(w, &machine)
+	}
 	if d := s.Disk; d != nil {
 		free := fmt.Sprintf("%d MiB free", d.FreeBytes>>20)
 		switch {

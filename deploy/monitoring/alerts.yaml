@@ -194,6 +194,15 @@ groups:
           summary: "A few owners hold most of the declared value in region {{ $labels.region }}: its Gini coefficient is {{ $value | humanize }}."
           runbook_url: https://github.com/bizra/bizra/blob/main/docs/reference/market.md#the-gini-coefficient-is-too-high
 
+      - alert: BizraRecordsMissing
+        # The gauge counts a gap only after ten minutes, and for one day.
+        expr: max by (region) (bizra_fsm_record_gaps) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Region {{ $labels.region }} lacks records that machines have made: `bizra status` lists them."
+          runbook_url: https://github.com/bizra/bizra/blob/main/docs/guides/runbooks.md#records-are-missing
+
       - alert: BizraBackupOld
         # A node forgets the time when it restarts, so look back.
         expr: time() - max by (region) (max_over_time(bizra_backup_timestamp_seconds[1d])) > 3600

@@ -406,3 +406,17 @@ tests:
         eval_time: 1441m
         exp_samples:
           - {labels: '{alertname="BizraUpgradeUnfinished", region="eu"}', value: 1}
+
+  - name: records are missing
+    interval: 1m
+    input_series:
+      - {series: 'bizra_fsm_record_gaps{region="eu"}', values: '0x5 1x10'}
+      - {series: 'bizra_fsm_record_gaps{region="us"}', values: '0x15'}
+    promql_expr_test:
+      - expr: group by (alertname, region, instance, of) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: group by (alertname, region, instance, of) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="BizraRecordsMissing", region="eu"}', value: 1}

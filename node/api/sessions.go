@@ -98,7 +98,10 @@ func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 	if r.Until != 0 {
 		r.Until = outcome.Time(v.ClockAt(int64(r.Until)))
 	}
-	return r, nil
+
+	machines, err := v.Numberings(id, wire.MachinesMax)
+	r.Machines = machines
+	return r, err
 }
 
 func agents(v view, a args) (page wire.Agents, err error) {

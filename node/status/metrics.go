@@ -109,6 +109,8 @@ func (rp *Reporter) RegisterGauges(registry prometheus.Registerer, raftStatus fu
 		[]string{outcome.Throttled.String(), outcome.Muted.String(), outcome.Probation.String()}, func(i int) float64 {
 			return measure(rp.breakerCounts, func(c wire.BreakerCounts) int64 { return int64([]int{c.Throttled, c.Muted, c.Probation}[i]) })()
 		})
+	s.GaugeFunc("fsm_record_gaps", "Agents on machines whose numbered records have had a gap for ten minutes to a day; at most 100.",
+		measure(rp.recordGaps, func(machines []outcome.Numbering) int64 { return int64(len(machines)) }))
 	s.GaugeFunc("federation_document_version", "Version of the federation document in force here.", func() float64 { return float64(rp.inForce().Version) })
 	s.GaugeFunc("federation_regions_pending", "Regions that get no votes until this region has taken over the locks on them, on the leader.",
 		func() float64 { return float64(rp.Chooser.Pending()) })

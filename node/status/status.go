@@ -106,6 +106,15 @@ func (rp *Reporter) breakerCounts() (c wire.BreakerCounts, err error) {
 	return wire.BreakerCounts{Throttled: count[outcome.Throttled], Muted: count[outcome.Muted], Probation: count[outcome.Probation]}, err
 }
 
+// recordGaps returns the machines whose records are missing, with the gaps that are neither too new nor too old to report.
+func (rp *Reporter) recordGaps() (machines []outcome.Numbering, err error) {
+	err = rp.readIfOpen(func(v *fsm.View) (err error) {
+		machines, err = v.ReportedGaps(outcome.Time(time.Now().UnixMilli()), wire.MachinesMax)
+		return err
+	})
+	return machines, err
+}
+
 // Status returns the node's status as it sees it.
 func (rp *Reporter) Status() (*wire.Status, error) {
 	doc := rp.inForce()
@@ -134,10 +143,11 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 		}
 	}
 	s.Regions, s.Twins, s.Unretired = rp.Regions(), rp.twins(), unretired(doc, s.Region, rp.Roster.Listed())
-	var err1, err2 error
+	var err1, err2, err3 error
 	s.StateVersion, err1 = rp.Versions.Status()
 	s.Breakers, err2 = rp.breakerCounts()
-	return s, errors.Join(err1, err2, rp.ledgerStatus(&s.Ledger), rp.attestationStatus(s))
+	s.Gaps, err3 = rp.recordGaps()
+	return s, errors.Join(err1, err2, err3, rp.ledgerStatus(&s.Ledger), rp.attestationStatus(s))
 }
 
 // unretired returns the names of a region's founding voters that neither vote nor are retired. voters is empty while the ledger is.

@@ -31,10 +31,14 @@ type Status struct {
 	Raft       RaftStatus     `json:"raft"`
 	Voters     []VoterStatus  `json:"voters"`
 	Ledger     LedgerStatus   `json:"ledger"`
-	Breakers   BreakerCounts  `json:"breakers"`          // number of agents that a circuit breaker limits
-	Regions    []RegionStatus `json:"regions,omitempty"` // other regions, on a voter
-	Disk       *DiskStatus    `json:"disk,omitempty"`    // on a voter
-	Twins      []TwinStatus   `json:"twins,omitempty"`   // what ran twice in the last ten minutes
+	Breakers   BreakerCounts  `json:"breakers"` // number of agents that a circuit breaker limits
+
+	// Gaps lists at most 100 machines whose records have been missing for more than ten minutes and less than a day.
+	Gaps []outcome.Numbering `json:"gaps,omitempty"`
+
+	Regions []RegionStatus `json:"regions,omitempty"` // other regions, on a voter
+	Disk    *DiskStatus    `json:"disk,omitempty"`    // on a voter
+	Twins   []TwinStatus   `json:"twins,omitempty"`   // what ran twice in the last ten minutes
 
 	ReloadFailed bool     `json:"reload_failed,omitempty"` // the node could not apply its configuration at the last SIGHUP; its log says why
 	WordsOnly    bool     `json:"words_only,omitempty"`    // the last request to the embedding endpoint failed, so memories are found by their words alone

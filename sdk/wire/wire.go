@@ -61,7 +61,8 @@ type (
 	// Epoch is a settlement of a market.
 	Epoch = outcome.Epoch
 	// Quota is how much an agent has added to the ledger in a minute or a day, and how much it may add.
-	Quota = outcome.Quota
+	Numbering = outcome.Numbering
+	Quota     = outcome.Quota
 	// Pattern is a pattern that an agent learned and published.
 	Pattern = outcome.Pattern
 )
@@ -308,7 +309,12 @@ type AgentRecord struct {
 	LogTime outcome.Time `json:"log_time"` // time of this record
 	// AheadMillis is how far log time was ahead of the region's clock then. It is 0 unless a clock was ahead before.
 	AheadMillis int64 `json:"ahead_ms,omitempty"`
+
+	Machines []outcome.Numbering `json:"machines,omitempty"` // that have sent its numbered records; at most 100
 }
+
+// MachinesMax is the most machines in an [AgentRecord] or a [Status].
+const MachinesMax = 100
 
 // claimRecovery is the factor by which the deficit of an agent's SNR shrinks each minute of log time (docs/reference/governance.md, measured SNR).
 const claimRecovery = 0.95

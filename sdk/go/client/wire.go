@@ -91,6 +91,7 @@ type (
 	ProofResult        = wire.ProofResult
 	Proposal           = wire.Proposal
 	Question           = wire.Question
+	Numbering          = wire.Numbering
 	Quota              = wire.Quota
 	RaftStatus         = wire.RaftStatus
 	Reach              = wire.Reach

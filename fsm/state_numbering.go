@@ -1,0 +1,200 @@
+package fsm
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+)
+
+// A machine numbers the records of each of its agents, in data.serial of a transition. The region remembers the highest
+// number and the lower ones that are missing. So it shows if records were deleted before they were sent.
+//
+// The region refuses no step for its number. Records of different sessions overtake each other, so most gaps close
+// within moments. A number may also arrive twice, because a machine signs a refused record again.
+
+const (
+	// GapsMax is the most gaps that the state keeps for one agent on one machine.
+	GapsMax = 128
+	// GapGraceMillis is how long late records may take to close a gap before the region reports it.
+	GapGraceMillis = 10 * minuteMillis
+	// GapReportedMillis is the age up to which the region reports a gap. The agent's record shows older ones too.
+	GapReportedMillis = minutesPerDay * minuteMillis
+
+	serialNumberMax  = 1 << 52 // JSON's numbers are exact up to 2^53
+	serialIDBytesMax = 16
+)
+
+// serial is data.serial of a transition. Its number is 0 if there is none.
+type serial struct {
+	machine string
+	series  string
+	number  int64
+}
+
+func readSerial(o *pci.Object) serial {
+	if !o.Has("serial") {
+		return serial{}
+	}
+
+	members := o.Object("serial")
+	s := serial{
+		machine: members.Text("machine", serialIDBytesMax),
+		series:  members.Text("series", serialIDBytesMax),
+		number:  members.Int("number"),
+	}
+	_ = members.Done() // o has the fault
+
+	if !isSessionID(s.machine) || !isSessionID(s.series) {
+		o.Fault("data.serial.machine and .series must have 1 to %d letters, digits, '.', '_' and '-'", serialIDBytesMax)
+	}
+	if s.number < 1 || s.number > serialNumberMax {
+		o.Fault("data.serial.number must be from 1 to %d", int64(serialNumberMax))
+	}
+	return s
+}
+
+// numberingID identifies an agent on a machine. No agent_id has a zero byte.
+func numberingID(agentID, machine string) string { return agentID + "\x00" + machine }
+
+// gapKey returns the key that lists a numbering under the time of its newest gap.
+func gapKey(since outcome.Time, id string) []byte {
+	return stateKeyOf(stateGap, since.String()+id)
+}
+
+// countSerial notes the number of a record that gets an entry. A refused step counts too: it records a denied call.
+func (m *Machine) countSerial(j *judgement) error {
+	s := j.act.work.serial
+	if s.number == 0 || !j.onRecord() {
+		return nil
+	}
+
+	// Only the envelope was refused. The record is still missing, until the machine has signed it again.
+	if j.out.Code == pci.RejectPolicyMismatch {
+		return nil
+	}
+
+	id := numberingID(j.sender.agent.ID, s.machine)
+	key := stateKeyOf(stateNumbering, id)
+	numbering := outcome.Numbering{AgentID: j.sender.agent.ID, Machine: s.machine, Series: s.series}
+	if _, err := load(m.enc, m.txn, key, &numbering); err != nil {
+		return err
+	}
+
+	listedUnder := newestGap(&numbering)
+	addSerial(&numbering, s, outcome.Time(j.at.clock))
+
+	if newest := newestGap(&numbering); newest != listedUnder {
+		if listedUnder != 0 {
+			m.txn.Delete(gapKey(listedUnder, id))
+		}
+		if newest != 0 {
+			m.txn.Set(gapKey(newest, id), []byte(id))
+		}
+	}
+	return save(m.enc, m.txn, key, &numbering)
+}
+
+// newestGap returns when the newest gap was noticed, or 0 if there is none.
+func newestGap(n *outcome.Numbering) outcome.Time {
+	if len(n.Gaps) == 0 {
+		return 0
+	}
+	return n.Gaps[len(n.Gaps)-1].Since
+}
+
+// addSerial adds the number of a record that arrives now.
+func addSerial(n *outcome.Numbering, s serial, now outcome.Time) {
+	n.HeardAt = now
+
+	// The machine has lost its counter, or has sent records to another region in between.
+	if s.series != n.Series && s.series != n.Former {
+		n.Gaps = append(n.Gaps, outcome.Gap{Series: n.Series, First: n.Highest + 1, Since: now})
+		n.Former = n.Series
+		n.Series = s.series
+		n.Highest = 0
+	}
+
+	if s.series == n.Series && s.number > n.Highest {
+		if s.number > n.Highest+1 {
+			n.Gaps = append(n.Gaps, outcome.Gap{Series: s.series, First: n.Highest + 1, Last: s.number - 1, Since: now})
+		}
+		n.Highest = s.number
+	} else {
+		n.Gaps = withoutNumber(n.Gaps, s)
+	}
+
+	// A burst of new gaps, which may soon close, must not push out one that is still to be reported.
+	for len(n.Gaps) > GapsMax {
+		if now-n.Gaps[0].Since > GapReportedMillis {
+			n.Gaps = n.Gaps[1:]
+		} else {
+			n.Gaps = n.Gaps[:GapsMax]
+		}
+	}
+}
+
+// withoutNumber removes a number from the gap that has it. That may split the gap, or close it.
+func withoutNumber(gaps []outcome.Gap, s serial) []outcome.Gap {
+	i := slices.IndexFunc(gaps, func(gap outcome.Gap) bool {
+		return gap.Series == s.series && gap.First <= s.number && s.number <= gap.Last
+	})
+	if i < 0 {
+		return gaps
+	}
+
+	var rest []outcome.Gap
+	if below := gaps[i]; below.First < s.number {
+		below.Last = s.number - 1
+		rest = append(rest, below)
+	}
+	if above := gaps[i]; s.number < above.Last {
+		above.First = s.number + 1
+		rest = append(rest, above)
+	}
+	return slices.Replace(gaps, i, i+1, rest...)
+}
+
+// Numberings returns at most countMax machines that have sent numbered records of an agent, sorted by their ids.
+func (v *View) Numberings(agentID string, countMax int) ([]outcome.Numbering, error) {
+	prefix := stateNumbering + numberingID(agentID, "")
+	return list[outcome.Numbering](v, prefix, stateKeyOf(prefix, ""), countMax)
+}
+
+// ReportedGaps returns at most countMax numberings, with only their gaps whose age is between [GapGraceMillis] and
+// [GapReportedMillis]. It reads at most [PageMax] numberings, those with the oldest such gaps first.
+func (v *View) ReportedGaps(now outcome.Time, countMax int) ([]outcome.Numbering, error) {
+	var ids []string
+	_, upper := stateRange(stateGap)
+	err := v.snap.Scan(gapKey(now-GapReportedMillis, ""), upper, func(_, id []byte) error {
+		if len(ids) == PageMax {
+			return store.ErrEnough
+		}
+		ids = append(ids, string(id))
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	var reported []outcome.Numbering
+	for _, id := range ids {
+		if len(reported) == countMax {
+			break
+		}
+		numbering, err := record[outcome.Numbering](v.enc, v.snap, stateKeyOf(stateNumbering, id), "numbering")
+		if err != nil {
+			return nil, err
+		}
+
+		numbering.Gaps = slices.DeleteFunc(numbering.Gaps, func(gap outcome.Gap) bool {
+			age := now - gap.Since
+			return age < GapGraceMillis || age > GapReportedMillis
+		})
+		if len(numbering.Gaps) > 0 {
+			reported = append(reported, *numbering)
+		}
+	}
+	return reported, nil
+}
