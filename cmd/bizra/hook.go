@@ -69,7 +69,9 @@ const unsentShown = 10
 func writeHookStatus(w io.Writer, s *govern.HomeStatus) {
 	fmt.Fprintf(w, "home\t%s\n", s.Dir)
 	fmt.Fprintf(w, "mode\t%s\n", s.Mode)
-	writeProtection(func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }, s.Protected, s.Unsigned)
+	line := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
+	writeProtection(line, s.Protected, s.Unsigned)
+	writeDenied(line, s.Denied)
 	if s.Region == "" {
 		fmt.Fprintf(w, "region\tnone reached yet at %s; the built-in constitution decides\n", strings.Join(s.Nodes, ", "))
 	} else {
@@ -84,7 +86,7 @@ func writeHookStatus(w io.Writer, s *govern.HomeStatus) {
 		fmt.Fprintf(w, "\t%d %s %s of %s: %s\n", i.Item, visible(i.Kind), visible(cmp.Or(i.Tool, "-")), visible(i.At), visible(cmp.Or(i.Problem, "-")))
 	}
 	if s.Rejected > 0 {
-		fmt.Fprintf(w, "refused\t%d records that every region would refuse, in %s\n", s.Rejected, filepath.Join(s.Dir, "rejected"))
+		fmt.Fprintf(w, "refused\t%d records that the ledger does not have in full, in %s\n", s.Rejected, filepath.Join(s.Dir, "rejected"))
 	}
 	if s.Errors > 0 {
 		fmt.Fprintf(w, "errors\t%d; `bizra log --grep error --json` shows them\n", s.Errors)

@@ -16,7 +16,7 @@ import (
 func newJoinCommand() *cobra.Command {
 	c := &cobra.Command{Use: "join MULTIADDR", Short: "Send the records of your agents to a team's region",
 		Long: `join sends new records to a team's region. MULTIADDR is the address of any node of that region. Your agents get new keys
-for it. An operator of the region registers them once, with a command that join prints. Until then, your records wait on this machine.
+for it. An operator of the region registers them once, with a command that join prints. Until then, their calls are denied.
 
 This machine's own ledger is closed: its sessions end, and nothing is added to it. "bizra log" still shows what it holds, and
 "bizra fsck --home ~/.bizra/region" checks it. A laptop does not vote, and keeps no copy of the region's ledger.
@@ -83,9 +83,9 @@ func showMembership(cmd *cobra.Command, m *install.Membership) error {
 	case len(m.Unregistered) == 0:
 		return showf(cmd, m, "new records go to region %s\n%s", name, teamLogHelp)
 	case m.Waits == install.AllRecordsWait:
-		when, until = " once an operator there has registered your agents:", "the records wait on this machine, and your agents stay governed"
+		when, until = " once an operator there has registered your agents:", "bizra denies your agents' calls, because it could not record them. `bizra join --leave` goes back"
 	case m.Waits == install.SomeRecordsWait:
-		when, until = ", but an operator there must register more agents:", "the records of these agents wait on this machine"
+		when, until = ", but an operator there must register more agents:", "bizra denies the calls of these agents, because it could not record them"
 	}
 	return showf(cmd, m, `new records go to region %s%s
 

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -69,6 +71,7 @@ func writeLaptop(w io.Writer, s *install.Status) {
 		line("export", "calls are sent to %s", visible(s.Receiver))
 	}
 	writeLaptopRegion(line, s)
+	writeDenied(line, s.Denied)
 	switch {
 	case s.Unsent > 0 && s.Process == 0:
 		line("unsent", "%s, waiting for the service", words.Count(s.Unsent, "record", "records"))
@@ -76,7 +79,7 @@ func writeLaptop(w io.Writer, s *install.Status) {
 		line("unsent", "%s; the oldest is of %s: %s", words.Count(s.Unsent, "record", "records"), s.Oldest.At, visible(strings.ReplaceAll(cmp.Or(s.Oldest.Problem, "-"), "\n", "; ")))
 	}
 	if s.Refused > 0 {
-		line("refused", "%s that every region would refuse; `bizra hook status` says where", words.Count(s.Refused, "record", "records"))
+		line("refused", "%s that the ledger does not have in full; `bizra hook status` says where", words.Count(s.Refused, "record", "records"))
 	}
 	if s.WordsOnly {
 		line("memories", "found by their words alone, because the embedding endpoint fails; the log of the region's voter has its error")
@@ -86,6 +89,13 @@ func writeLaptop(w io.Writer, s *install.Status) {
 	}
 	if s.Waiting > 0 {
 		line("waiting", "%s for your approval: `bizra approvals`", words.Count(s.Waiting, "call", "calls"))
+	}
+}
+
+// writeDenied says why all calls of some agents are denied.
+func writeDenied(line func(name, format string, args ...any), problems map[string]string) {
+	for _, agentID := range slices.Sorted(maps.Keys(problems)) {
+		line("DENIED", "all calls of %s, because %s", visible(agentID), visible(problems[agentID]))
 	}
 }
 

@@ -42,6 +42,10 @@ type pause struct {
 	Agent   string    `json:"agent,omitempty"`
 	Until   time.Time `json:"until,omitzero"`
 	Problem string    `json:"problem,omitempty"`
+
+	Denies bool   `json:"denies,omitempty"` // the cause does not end by itself, so the agent's calls are denied
+	Final  bool   `json:"final,omitempty"`  // the items are sent again only under other terms
+	Terms  string `json:"terms,omitempty"`  // under which the region refused; see [admission.Terms]
 }
 
 // position says which items of a session are finished.

@@ -62,6 +62,17 @@ func (g *Governor) liveJudge() (*Judge, error) {
 func (g *Governor) before(ctx context.Context, c *Call, began time.Time) (d Decision) {
 	r, j := g.judge(c, began)
 	defer func() { d.Rule, d.Effects = j.Rule, j.Effects }()
+
+	// This comes before any approval is used, and before a repeat gets its earlier answer.
+	if refused := g.checkAdmitted(ctx, g.AgentID(c.Agent)); refused != nil && j.Decision != effect.Deny {
+		g.withhold(ctx, c, r, g.newRunningCall(c, j, r, began), refused)
+		return Decision{
+			Verdict: effect.Deny,
+			Reason:  "bizra cannot record this call, so it may not run. Tell the user: " + refused.Error(),
+			Warning: "bizra denies all calls of this agent: " + refused.Error(),
+		}
+	}
+
 	r.Observed = g.Config.Mode == Observe && j.Decision != effect.Allow
 	if !r.Observed && j.Decision == effect.Ask && !c.CanAsk && len(c.Input.AppendCanonical(nil)) > readableMax {
 		r.Decision = effect.Deny // nobody could read it
@@ -127,7 +138,7 @@ func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgement, r *Log
 	if d.Verdict == effect.Deny {
 		log() // first, because the service adds the proofs as soon as the item is in the outbox
 		err = g.putDenial(ctx, c, n, n.denied(j), denial{c.Tool, j.Rule, words.Clip(j.Message, 400)}, itemDenied)
-	} else if err = g.admit(c, n, d); err == nil && n.Again == nil {
+	} else if err = g.admit(c, n); err == nil && n.Again == nil {
 		log()
 	}
 	if err == nil {
@@ -154,11 +165,8 @@ func (g *Governor) repeats(c *Call, n *runningCall, r *LogLine, d Decision, last
 }
 
 // admit stores the note of a call that may run.
-func (g *Governor) admit(c *Call, n *runningCall, d Decision) error {
-	err := g.putPending(c, n)
-	if d.Verdict == effect.Allow {
-		err = errors.Join(g.room(), err)
-	}
+func (g *Governor) admit(c *Call, n *runningCall) error {
+	err := errors.Join(g.room(), g.putPending(c, n))
 	if err == nil && n.Session != "" {
 		g.approved.add(approvedCall{c.Agent, c.Session, c.ID, n.approved, g.pendingPath(c.Session, noteName(c, n))})
 	}

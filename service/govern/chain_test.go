@@ -88,7 +88,7 @@ func problemLine(code pci.Code) string {
 
 // failedLine returns an answer that decides nothing, and that the client does not repeat by itself.
 func failedLine() []byte {
-	return []byte(strings.Replace(problemLine(pci.RejectRoleViolation), "500", "403", 1) + "\n")
+	return []byte(problemLine(pci.RejectInternalError) + "\n")
 }
 
 // meddler is a proxy in front of a node that can interfere with batches.
@@ -179,7 +179,10 @@ func adopt(t *testing.T, n *testnode.Node, change func(*federation.Document)) {
 		return
 	}
 	defer c.Close()
-	proof := now.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = next.Document.Digest() })
+	proof := now.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+		d.Nonce = next.Document.Digest()
+		d.SNRScore = 1
+	})
 	r, err := c.Adopt(t.Context(), next.Document.Canonical(), proof.Canonical())
 	if err == nil {
 		err = r.Err()
@@ -374,7 +377,7 @@ func TestNewConstitutionEndsAPause(t *testing.T) {
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
 	queueCalls(t, h, "s", "ls")
-	setPause(t, h, pause{h.AgentID("claude-code"), time.Now().Add(pauseMax), "the quota is used up"})
+	setPause(t, h, pause{Agent: h.AgentID("claude-code"), Until: time.Now().Add(pauseMax), Problem: "the quota is used up"})
 	adopt(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 1000 })
 	ctx, cancel := context.WithCancel(t.Context())
 	var service sync.WaitGroup

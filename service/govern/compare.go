@@ -3,10 +3,8 @@ package govern
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"iter"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -53,6 +51,7 @@ func LoggedIn(data pci.Value) (l Logged) {
 	text := func(of pci.Value, name string) string { return of.At(name).String() }
 	home, _, _ := strings.Cut(strings.TrimPrefix(text(data, "session"), "hook-"), "-")
 	l = Logged{ID: text(log, "id"), At: text(meta, "at"), home: home, Digest: text(log, "digest"), Result: text(meta, "result"), Click: text(data, "approval") == ApprovalClick}
+	l.Click = l.Click || text(meta, "approval") == ApprovalClick // in a stand-in
 	l.answer = text(meta, "answer")
 
 	_, isCall := data.Get("effects")
@@ -90,23 +89,23 @@ func (g *Governor) Compare(r *LogLine, l Logged) string {
 	return ""
 }
 
-// Unproven returns the ids of the records whose proofs are not in the ledger yet, or which no region accepts.
+// Unproven returns the ids of the records whose proofs are not in the ledger yet.
 func (g *Governor) Unproven() (map[string]bool, error) {
 	ids := map[string]bool{}
-	add := func(dir string) error {
-		for _, f := range g.glob(dir, "*.json") {
-			var of struct{ Record string }
-			if _, err := readIfWhole(f, &of); err != nil {
-				return err
-			}
-			ids[of.Record] = true
+
+	// The notes come first, so that no record is missed on its way to the outbox.
+	for _, path := range g.glob(dirPending, "*", "*.json") {
+		var note struct{ Record string }
+		if _, err := readIfWhole(path, &note); err != nil {
+			return ids, err
 		}
-		return nil
+		ids[note.Record] = true
 	}
-	return ids, errors.Join( // in the order in which a record moves
-		add(filepath.Join(dirPending, "*")),
-		g.each(func(i *OutboxItem) error { ids[i.Record] = true; return nil }),
-		add(dirRejected))
+
+	return ids, g.each(func(i *OutboxItem) error {
+		ids[i.Record] = true
+		return nil
+	})
 }
 
 // Difference is a call about which the log and the ledger disagree.

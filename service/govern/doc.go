@@ -9,5 +9,8 @@
 // order, except that later ones can overtake a denial. The text of calls stays in the log on this machine, unless the configuration says
 // otherwise. A proof has the effects of a call and keyed digests.
 //
+// No record is dropped. If the region refuses one, a small stand-in takes its place. If the region takes nothing of an agent, for example
+// because it is revoked, the agent's calls are denied.
+//
 // The package knows no door, and cannot stop an agent that hides what it does. It sees only what a door reports.
 package govern

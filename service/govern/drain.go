@@ -25,7 +25,7 @@ const (
 	pauseRefused     = 30 * time.Second
 	// pauseMax is the longest pause. A longer one comes from a wrong clock and is ignored.
 	pauseMax = 10 * time.Minute
-	triesMax = 5 // consecutive rounds that record nothing of a session, before a pause
+	triesMax = 5 // rounds in a row whose steps must be signed again, before a pause
 )
 
 const (
@@ -47,6 +47,8 @@ var errLater = errors.New("submitted later")
 type pausedError struct {
 	until time.Time
 	why   error
+
+	denies, final bool // as in [pause]
 }
 
 func (e *pausedError) Error() string   { return errLater.Error() + ": " + e.why.Error() }
@@ -66,11 +68,21 @@ type submitter struct {
 	origin string                  // of the journal that the lanes belong to; "" if their items are in none
 	lanes  map[string]*lane        // sessions with waiting items
 	paused map[string]*pausedError // pauses that this attempt has begun, by agent; "" is for all
+
+	recorded map[string]bool // agents of which this round has finished an item
 }
 
 func (g *Governor) newSubmitter(force bool) *submitter {
 	region := g.Connect(SubmitConfig(len(g.Config.Nodes)))
-	d := &submitter{Governor: g, region: region, force: force, itemsMax: roundItemsMax, lanes: map[string]*lane{}, paused: map[string]*pausedError{}}
+	d := &submitter{
+		Governor: g,
+		region:   region,
+		force:    force,
+		itemsMax: roundItemsMax,
+		lanes:    map[string]*lane{},
+		paused:   map[string]*pausedError{},
+		recorded: map[string]bool{},
+	}
 	if p, err := g.Policy(); err == nil && p.Region != "" {
 		d.policy = p
 	}
@@ -119,7 +131,7 @@ func (d *submitter) pauseFor(agent string, stored map[string]pause) *pausedError
 	}
 	p := stored[agent]
 	if wait := time.Until(p.Until); wait > 0 && wait <= pauseMax && !d.force {
-		return &pausedError{p.Until, fmt.Errorf("a record waits another %v: %s", wait.Round(time.Second), p.Problem)}
+		return &pausedError{until: p.Until, why: fmt.Errorf("a record waits another %v: %s", wait.Round(time.Second), p.Problem)}
 	}
 	return nil
 }
@@ -127,8 +139,53 @@ func (d *submitter) pauseFor(agent string, stored map[string]pause) *pausedError
 // pause makes the items of an agent wait, or with "" all items.
 func (d *submitter) pause(agent string, why error, wait time.Duration) {
 	if d.paused[agent] == nil {
-		d.paused[agent] = &pausedError{time.Now().Add(min(wait, pauseMax)), why}
+		d.paused[agent] = &pausedError{until: time.Now().Add(min(wait, pauseMax)), why: why}
 	}
+}
+
+// requestFailed begins the pauses after a request for some lanes has failed as a whole.
+func (d *submitter) requestFailed(lanes []*lane, err error, wait time.Duration) {
+	if !refusesRequests(err) {
+		d.pause("", err, wait)
+		return
+	}
+
+	for _, l := range lanes {
+		d.deny(l.agent, refusedRequest(err), false)
+	}
+}
+
+// withoutRefused returns the lanes that are worth an attempt. It renews the pauses of the others.
+func (d *submitter) withoutRefused(ctx context.Context, lanes []*lane, stored map[string]pause) []*lane {
+	admissions := map[string]admission{}
+	var worth []*lane
+	for _, l := range lanes {
+		last := stored[l.agent]
+		known, asked := admissions[l.agent]
+		switch {
+		case asked:
+		case last.Denies:
+			known = d.askAgain(ctx, l.agent)
+		default:
+			known = d.lastAdmission(l.agent)
+		}
+		admissions[l.agent] = known
+		l.terms = known.Terms
+
+		hopeless := known.Problem != "" || (last.Final && last.Terms == known.Terms)
+		if !last.Denies || !hopeless || d.force {
+			worth = append(worth, l)
+			continue
+		}
+
+		d.paused[l.agent] = &pausedError{
+			until:  time.Now().Add(pauseRefused),
+			why:    errors.New(known.problem(last)),
+			denies: true,
+			final:  last.Final,
+		}
+	}
+	return worth
 }
 
 // gather returns the lanes of the next round with their oldest items, and the stored pauses. held is the shortest pause that holds items back.
@@ -218,7 +275,8 @@ func (d *submitter) laneOf(s *view, session string, q *queue) (*lane, error) {
 
 // round submits the items of some lanes once. stored has the pauses in the journal.
 func (d *submitter) round(ctx context.Context, lanes []*lane, stored map[string]pause) error {
-	ready := d.prepare(ctx, lanes)
+	clear(d.recorded)
+	ready := d.prepare(ctx, d.withoutRefused(ctx, lanes, stored))
 	var text []byte
 	for _, l := range ready {
 		changed, err := d.sign(l)
@@ -244,6 +302,9 @@ func (d *submitter) round(ctx context.Context, lanes []*lane, stored map[string]
 	for _, l := range answered {
 		text = l.appendProgress(text)
 	}
+	for agent := range d.recorded {
+		d.forgetRefusal(agent)
+	}
 	d.reached("before-progress")
 	// This needs no sync. If it is lost, the same envelopes are sent again and get the same receipts.
 	return d.store(ctx, d.appendPauses(text, lanes, stored))
@@ -267,17 +328,30 @@ func (d *submitter) store(ctx context.Context, text []byte) error {
 
 // appendPauses appends the pauses that a round has begun or ended.
 func (d *submitter) appendPauses(text []byte, lanes []*lane, stored map[string]pause) []byte {
-	agents := map[string]bool{"": true}
+	termsOf := map[string]string{"": ""}
 	for _, l := range lanes {
-		agents[l.agent] = true
+		termsOf[l.agent] = l.terms
 	}
-	for agent := range agents {
-		p := pause{Agent: agent}
-		if later := d.paused[agent]; later != nil {
-			p.Until, p.Problem = later.until, words.Clip(later.why.Error(), errorMax)
+
+	for agent, terms := range termsOf {
+		last := stored[agent]
+		next := pause{Agent: agent}
+		if begun := d.paused[agent]; begun != nil {
+			next.Until = begun.until
+			next.Problem = words.Clip(begun.why.Error(), errorMax)
+			next.Denies = begun.denies
+			next.Final = begun.final
+			next.Terms = terms
 		}
-		if p.Problem != "" || stored[agent].Problem != "" {
-			text = appendLine(text, entry{Pause: &p}, nil)
+
+		// Only a record in the ledger ends a denial. Going offline does not.
+		if last.Denies && !next.Denies && !d.recorded[agent] {
+			last.Until = next.Until
+			next = last
+		}
+
+		if next.Problem != "" || last.Problem != "" {
+			text = appendLine(text, entry{Pause: &next}, nil)
 		}
 	}
 	return text
@@ -298,7 +372,7 @@ func (d *submitter) send(ctx context.Context, lanes []*lane) (answered []*lane, 
 	results, err := d.region.SubmitAll(ctx, envelopes)
 	d.reached("sent")
 	if wait := d.pace.Submitted(err); err != nil { // it says nothing about the envelopes: an earlier attempt may have recorded them
-		d.pause("", errors.Join(err, context.Cause(ctx)), wait)
+		d.requestFailed(lanes, errors.Join(err, context.Cause(ctx)), wait)
 	}
 	for n, l := range lanes {
 		own := results[:min(counts[n], len(results))]
@@ -335,6 +409,7 @@ func (d *submitter) submit(ctx context.Context, i *OutboxItem) error {
 		return fmt.Errorf("%w: %s", errRejected, i.Problem)
 	}
 	l.items = nil
+	l.Begun = nil
 	_ = d.store(ctx, l.appendProgress(nil)) // for the item with the call's result; otherwise that one asks the region where the session stands
 	return nil
 }
@@ -358,18 +433,6 @@ func (d *submitter) finish(w *work) error {
 	}
 	d.reached("finished")
 	return nil
-}
-
-// reject moves an item that no region accepts to dirRejected, so that it does not block others.
-func (d *submitter) reject(w *work, why error) error {
-	w.Problem = words.Clip(why.Error(), errorMax)
-	if !w.unstored {
-		name := fmt.Sprintf("%016d-%s.json", w.Seq, keyOf(w.Session+w.At))
-		if err := writeJSON(d.path(dirRejected, name), w.OutboxItem, true); err != nil {
-			return err
-		}
-	}
-	return d.finish(w)
 }
 
 // work is an item in a round.

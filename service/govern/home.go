@@ -29,21 +29,24 @@ const (
 )
 
 const (
-	filePolicy  = "policy.json"          // the region's
-	fileBuiltIn = "policy-built-in.json" // used until the first contact with a region
-	fileSigned  = "signed.json"          // settings that the approver has signed; the thin hook looks for it too
-	dirRegion   = "region"               // exists if this machine has its own region
-	dirKeys     = "keys"                 // keys of the agents
-	dirOutbox   = "outbox"               // records to submit
-	dirRejected = "rejected"             // records that no region accepts
-	dirPending  = "pending"              // calls without a result
-	dirAnswers  = "answers"              // which calls are recorded already
-	dirWaiting  = "waiting"              // calls that wait for an approval
-	dirStanding = "standing"             // projects of the standing approvals
-	dirSessions = "sessions"             // newest turn of each CLI session that the journal no longer has
-	dirMemory   = "memory"               // summary of the last session in each project, and its remedies
-	lockAppend  = "append.lock"
-	lockDrain   = "drain.lock"
+	filePolicy    = "policy.json"          // the region's
+	fileBuiltIn   = "policy-built-in.json" // used until the first contact with a region
+	fileSigned    = "signed.json"          // settings that the approver has signed; the thin hook looks for it too
+	dirRegion     = "region"               // exists if this machine has its own region
+	dirKeys       = "keys"                 // keys of the agents
+	dirOutbox     = "outbox"               // records to submit
+	dirRejected   = "rejected"             // copies of records that the ledger has only as stand-ins
+	dirCounters   = "counters"             // number of each agent's last record
+	dirAdmissions = "admissions"           // what the region said last about each agent
+	dirPending    = "pending"              // calls without a result
+	dirAnswers    = "answers"              // which calls are recorded already
+	dirWaiting    = "waiting"              // calls that wait for an approval
+	dirStanding   = "standing"             // projects of the standing approvals
+	dirSessions   = "sessions"             // newest turn of each CLI session that the journal no longer has
+	dirMemory     = "memory"               // summary of the last session in each project, and its remedies
+	lockAppend    = "append.lock"
+	lockResolve   = "resolve.lock"
+	lockDrain     = "drain.lock"
 )
 
 // Governor judges and records the calls of a user's agents. It keeps all its state in a folder, the home, which several processes may use
@@ -61,7 +64,7 @@ type Governor struct {
 	documents
 	owner    string // see [Governor.OwnCalls]
 	secret   []byte
-	keys     map[string]*pci.PrivateKey // keys of agents, by agent_id
+	keys     map[string]*pci.PrivateKey // by agent_id; only keys that have no file, see [OpenAlone]
 	keysMu   *sync.Mutex
 	policies *policyCache
 	outbox   *journal
@@ -72,6 +75,7 @@ type Governor struct {
 	live         *Judge // for the rules in force; only in a snapshot
 
 	submitFor time.Duration      // time that a hook may spend on submitting, if no service runs
+	askFor    time.Duration      // admissionWithin, except in tests
 	recallFor time.Duration      // recallWithin, except in tests
 	reached   func(point string) // called by tests at each point where a crash must do no harm
 }
@@ -80,7 +84,7 @@ type Governor struct {
 func Open(dir string) (*Governor, error) {
 	g := &Governor{Dir: dir, seen: &seenSignature{}, keys: map[string]*pci.PrivateKey{}, keysMu: &sync.Mutex{}, policies: &policyCache{}, outbox: newJournal(dir),
 		approved: &approvedCalls{}, reservations: &reservations{open: map[string]reservation{}}, snapshots: &snapshots{settle: settleTime}, submitFor: hookDrainFor,
-		recallFor: recallWithin, reached: func(string) {}}
+		askFor: admissionWithin, recallFor: recallWithin, reached: func(string) {}}
 	if err := g.readSettings(); err != nil {
 		return nil, err
 	}
@@ -217,7 +221,15 @@ func (g *Governor) keyed(domain, text string) string {
 }
 
 // agentName returns the form of [Call.Agent] in agent_ids and in the log.
-func agentName(agent string) string { return cmp.Or(plainName(agent), "agent") }
+func agentName(agent string) string {
+	name := cmp.Or(plainName(agent), "agent")
+
+	// The id is in each envelope, so the region would refuse them all.
+	if nodeRefuses(name) {
+		return "agent-" + keyOf(name)[:8]
+	}
+	return name
+}
 
 // AgentID returns the agent_id for a [Call.Agent], such as "ada-laptop.claude-code".
 func (g *Governor) AgentID(agent string) string { return g.Config.Name + "." + agentName(agent) }
@@ -225,7 +237,8 @@ func (g *Governor) AgentID(agent string) string { return g.Config.Name + "." + a
 // KeyPath returns the path of an agent's key.
 func (g *Governor) KeyPath(agentID string) string { return g.path(dirKeys, agentID+".key") }
 
-// Key returns the key of an agent, and creates it if there is none.
+// Key returns the key of an agent, and creates it if there is none. It reads the file each time, because the user may
+// replace a revoked key while the service runs.
 func (g *Governor) Key(agentID string) (*pci.PrivateKey, error) {
 	g.keysMu.Lock()
 	defer g.keysMu.Unlock()
@@ -240,7 +253,6 @@ func (g *Governor) Key(agentID string) (*pci.PrivateKey, error) {
 	if err != nil {
 		return nil, fmt.Errorf("get the key of %s: %w", agentID, err)
 	}
-	g.keys[agentID] = key
 	return key, nil
 }
 

@@ -76,7 +76,7 @@ func TestRejected(t *testing.T) {
 	if err != nil || st.Rejected != 1 || len(st.Unsent) != 0 {
 		t.Errorf("%+v, %v; want one rejected record", st, err)
 	}
-	if got := story(ledger(t, n)); got != "open open computing!FATE_VIOLATION" { //nolint:dupword // a list of steps
+	if got := story(ledger(t, n)); got != "open suspended open computing!FATE_VIOLATION" {
 		t.Errorf("the ledger has %s", got)
 	}
 }
@@ -132,7 +132,7 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 		pci.RejectRoleViolation:   {0, "ROLE_VIOLATION"},
 		pci.RejectTimestampStale:  {0, "this machine's clock is behind the region's"},
 		pci.RejectTimestampFuture: {0, "this machine's clock is ahead of the region's"},
-		pci.RejectSchema:          {1, ""},
+		pci.RejectSchema:          {1, "SCHEMA"},
 	} {
 		t.Run(code.String(), func(t *testing.T) {
 			n := region(t)
@@ -155,22 +155,23 @@ func TestAnswersWithoutAReceipt(t *testing.T) {
 			defer faulty.Close()
 			h := newHome(t, faulty.URL)
 			tell(t, h, bashBefore("s1", "t1", deniedCommand))
-			if _, err := h.Flush(t.Context()); (err == nil) != (c.rejected > 0) {
+			if _, err := h.Flush(t.Context()); err == nil {
 				t.Errorf("the error is %v", err)
 			}
 			st, err := h.Status()
-			if err != nil || st.Rejected != c.rejected || len(st.Unsent) != 1-c.rejected || c.rejected == 0 && !strings.Contains(st.Unsent[0].Problem, c.says) {
-				t.Fatalf("%+v, %v; want %d records given up, or one that waits and says %q", st, err, c.rejected, c.says)
+			if err != nil || st.Rejected != c.rejected || len(st.Unsent) != 1 || !strings.Contains(st.Unsent[0].Problem, c.says) {
+				t.Fatalf("%+v, %v; want %d stand-ins, and a record that waits and says %q", st, err, c.rejected, c.says)
 			}
+			want := "open computing!FATE_VIOLATION"
 			if c.rejected > 0 {
-				return
+				want = "open suspended"
 			}
 			if err := h.Configure(func(c *Config) { c.Nodes = []string{n.URL} }); err != nil {
 				t.Fatal(err)
 			}
 			flush(t, h)
-			if got := story(ledger(t, n)); got != "open computing!FATE_VIOLATION" {
-				t.Errorf("the ledger has %q", got)
+			if got := story(ledger(t, n)); got != want {
+				t.Errorf("the ledger has %q, want %q", got, want)
 			}
 		})
 	}
@@ -269,7 +270,7 @@ func TestGarbageInTheOutbox(t *testing.T) {
 	if st, err := h.Status(); err != nil || st.Rejected != len(garbage) || len(st.Unsent) != 0 {
 		t.Errorf("%+v, %v; want %d rejected files", st, err, len(garbage))
 	}
-	if got := story(ledger(t, n)); got != "open computing!FATE_VIOLATION" {
+	if got := story(ledger(t, n)); got != "open computing!FATE_VIOLATION open suspended open suspended" {
 		t.Errorf("the ledger has %q", got)
 	}
 }

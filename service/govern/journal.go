@@ -229,6 +229,11 @@ func (j *journal) write(ctx context.Context, compose func(*backlog) ([]byte, err
 		return 0, err
 	}
 	defer unlock()
+	return j.writeLocked(compose)
+}
+
+// writeLocked is [journal.write] for a caller that holds the append lock.
+func (j *journal) writeLocked(compose func(*backlog) ([]byte, error)) (number uint64, err error) {
 	var text []byte
 	var refused error
 	f, torn, err := j.read(func(b *backlog) { text, refused = compose(b) })

@@ -114,7 +114,7 @@ func TestManyDamagedLines(t *testing.T) {
 func TestCallsDoNotReadTheBacklog(t *testing.T) {
 	h := newHome(t)
 	fill(t, h, OutboxItemsMax-100)
-	setPause(t, h, pause{"", time.Now().Add(pauseMax), "away"})
+	setPause(t, h, pause{Agent: "", Until: time.Now().Add(pauseMax), Problem: "away"})
 	waiting(t, reopen(t, h)) // the first new process reads all, and writes the summary
 	waiting(t, h)
 	for name, g := range map[string]*Governor{"a service": h, "a new process": reopen(t, h)} {

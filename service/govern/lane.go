@@ -11,7 +11,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -24,18 +23,32 @@ type lane struct {
 	chainState
 	chain client.Chain[stepID]
 	items []*work
-	tries int // consecutive rounds that recorded nothing
+	terms string // see [admission.Terms]; from before the envelopes were sent
 }
 
 // chainState is what the journal keeps of a lane.
 type chainState struct {
 	Tip      client.Tip         `json:"tip"`
-	Renamed  string             `json:"renamed,omitempty"`   // session that continues this one, which had ended in the ledger
+	Renamed  string             `json:"renamed,omitempty"`   // session that continues this one; see [lane.rename]
 	Outdated bool               `json:"outdated,omitempty"`  // the tip and the policy must be read from the region
 	ClaimMax float64            `json:"claim_max,omitempty"` // snr_score that the agent may claim; 0 if unknown
 	Begun    map[uint64][]Proof `json:"begun,omitempty"`     // results of the first steps of unfinished items
 	Signed   []signedStep       `json:"signed,omitempty"`    // envelopes that may have been sent
+	Signer   string             `json:"signer,omitempty"`    // identifies the key that signed them
+
+	Tries    int      `json:"tries,omitempty"`    // rounds whose steps had to be signed again, since the last finished item
+	Replaced []uint64 `json:"replaced,omitempty"` // items that get a stand-in
+	Retreat  retreat  `json:"retreat,omitempty"`
 }
+
+// retreat says whether a lane has tried a new session, because the region refused even its simplest steps.
+type retreat int
+
+const (
+	retreatNone retreat = iota
+	retreatDue
+	retreatDone // until an item is finished
+)
 
 type signedStep struct {
 	stepID
@@ -45,11 +58,25 @@ type signedStep struct {
 // stepID says what an envelope is for.
 type stepID struct {
 	Seq  uint64 `json:"seq"`
-	Step int    `json:"step"` // index in the item's steps, or stepBefore
+	Step int    `json:"step"` // index in the item's steps, or one of the constants below
 }
 
-// stepBefore is an envelope that only prepares the session for a step, such as its opening.
-const stepBefore = -1
+const (
+	stepBefore  = -1 // only prepares the session for a step, as its opening does
+	stepStandIn = -2 // see [OutboxItem.standIn]
+)
+
+func signerOf(key *pci.PrivateKey) string { return fmt.Sprintf("%.8x", key.Public()) }
+
+// rename continues a lane without envelopes in a new session. Its id ends in random letters, so that no other agent can
+// open it first.
+func (l *lane) rename(prefix string) {
+	l.Renamed = prefix + newLogID()
+	l.chain.Reset(client.Tip{})
+}
+
+// mayNotClaim reports whether the agent's conduct does not allow the snr_score in its proofs. That passes with time.
+func (l *lane) mayNotClaim() bool { return l.ClaimMax > 0 && l.ClaimMax < client.SNRScoreDefault }
 
 // name returns the id of the session in the ledger.
 func (l *lane) name() string { return cmp.Or(l.Renamed, l.session) }
@@ -113,7 +140,7 @@ func (d *submitter) prepare(ctx context.Context, lanes []*lane) []*lane {
 		}
 	}
 	if err != nil {
-		d.pause("", err, d.pace.Submitted(err))
+		d.requestFailed(lanes, err, d.pace.Submitted(err))
 		return nil
 	}
 	return slices.DeleteFunc(slices.Clone(lanes), func(l *lane) bool { return d.paused[l.agent] != nil })
@@ -125,8 +152,12 @@ func (d *submitter) readTip(ctx context.Context, l *lane) error {
 	switch {
 	case errors.Is(err, client.ErrNotFound):
 		l.chain.Reset(client.Tip{})
+	case lacksToken(err): // a new session needs no reading
+		l.rename(l.session + ".")
 	case err != nil:
 		return err
+	case s.Opener != l.agent: // another agent has guessed the id
+		l.rename(l.session + ".")
 	case len(s.Tips) == 0:
 		l.chain.Reset(client.Tip{State: stateTerminated})
 	default:
@@ -139,10 +170,14 @@ func (d *submitter) readTip(ctx context.Context, l *lane) error {
 // awaitClaim delays an agent until its record allows the snr_score in its proofs. The region refuses a higher claim,
 // and a lower one does not pass FATE. Either refusal would make the record worse.
 func (d *submitter) awaitClaim(ctx context.Context, l *lane) error {
-	if l.ClaimMax == 0 || l.ClaimMax >= client.SNRScoreDefault {
+	if !l.mayNotClaim() {
 		return nil
 	}
 	a, err := d.region.Agent(ctx, l.agent)
+	if errors.Is(err, client.ErrNotFound) || lacksToken(err) { // only a receipt can tell the limit
+		l.ClaimMax = 0
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -162,76 +197,135 @@ func (d *submitter) sign(l *lane) (changed bool, err error) {
 	if l.chain.Room() == 0 {
 		return false, nil
 	}
+
 	key, err := d.Key(l.agent)
 	if err != nil {
-		return false, err
+		d.deny(l.agent, unusableKey(err), false)
+		return false, nil
 	}
-	if l.chain.Tip().State == stateTerminated { // somebody else ended it, or a denial was overtaken by the end of its turn
-		l.Renamed = l.session + "." + newLogID()
-		l.chain.Reset(client.Tip{})
+	l.Signer = signerOf(key)
+
+	switch {
+	case l.Retreat == retreatDue: // the id may be the cause, so the new one has nothing of it
+		l.Retreat = retreatDone
+		l.rename(d.sessionPrefix("continued"))
+	case l.chain.Tip().State == stateTerminated: // somebody else ended it, or the end of its turn overtook a denial
+		l.rename(l.session + ".")
 	}
-	sign := func(p *client.Payload, long []detached.Text) (*client.Proof, error) {
-		p, texts, err := p.Detach(fullTexts(p.Data)...)
-		if err != nil {
-			return nil, err
-		}
-		proof, err := client.Complete(p, client.Sender{Key: key, AgentID: l.agent, Texts: client.TextsPlain},
-			client.Context{PolicyHash: d.policy.Hash, Region: d.policy.Region, Document: d.policy.Document})
-		if err == nil {
-			proof.Texts = slices.Concat(long, texts)
-		}
-		return proof, err
-	}
+
+	// A result must follow its call.
 	items := slices.DeleteFunc(slices.Clone(l.items), func(w *work) bool { return w.finished })
-	slices.SortStableFunc(items, func(a, b *work) int { return len(b.Proofs) - len(a.Proofs) }) // a result must follow its call
+	slices.SortStableFunc(items, func(a, b *work) int { return len(b.Proofs) - len(a.Proofs) })
+
 	for _, w := range items {
-		err := l.signItem(w, d.policy, sign)
-		if err != nil && len(l.chain.Pending()) > 0 {
-			break // if the item is at fault, a later round rejects it, when none of its steps is in flight
+		err := d.signItem(l, w, key)
+		switch {
+		case err == nil:
+			continue
+		case len(l.chain.Pending()) > 0:
+			// If the item is at fault, a later round replaces it, when none of its steps is in flight.
+		case slices.Contains(l.Replaced, w.Seq):
+			d.escalate(l, w, err, false)
+		default:
+			return true, d.replace(l, w, err)
 		}
-		if err != nil {
-			if err := d.reject(w, err); err != nil {
-				return false, err
-			}
-		}
+		break
 	}
 	return true, nil
 }
 
-// signItem signs the undecided steps of an item, and those that lead the session to them.
-func (l *lane) signItem(w *work, policy *Policy, sign func(*client.Payload, []detached.Text) (*client.Proof, error)) error {
-	add := func(index int, action string, s Step, denied bool) error {
-		if l.chain.Room() == 0 || l.chain.Ahead().State == stateTerminated {
-			return errNoRoom
-		}
-		v, err := withSession(s.Data, l.name())
-		if err == nil {
-			_, err = l.chain.Sign(client.Step[stepID]{ID: stepID{w.Seq, index}, Payload: &client.Payload{Action: action, Data: v}, Denied: denied},
-				func(p *client.Payload) (*client.Proof, error) { return sign(p, s.Texts) })
-		}
-		return err
+// signItem signs the undecided steps of an item, or its stand-in.
+func (d *submitter) signItem(l *lane, w *work, key *pci.PrivateKey) error {
+	signer := itemSigner{submitter: d, lane: l, item: w, key: key}
+	if slices.Contains(l.Replaced, w.Seq) {
+		return signer.addStep(stepStandIn, w.standIn(), false)
 	}
+
 	if len(w.Proofs) >= len(w.Steps) {
 		return fmt.Errorf("it has no steps that this program can read: its version is %d, and this program knows version %d", w.Version, itemVersion)
 	}
-	if l.chain.Ahead().Head == "" {
-		if err := add(stepBefore, "session.open", Step{Data: []byte(`{"reason":"a turn of a session of an agent CLI"}`)}, false); err != nil {
-			return err
-		}
-	}
 	for n := len(w.Proofs); n < len(w.Steps); n++ {
-		step := w.Steps[n]
-		denied := policy.refuses(step)
-		if to := detour(l.chain.Ahead().State, step.To); to != "" {
-			if err := add(stepBefore, actionTransition, moveSession(to), false); err != nil {
-				return err
-			}
-		}
-		if err := add(n, actionTransition, step, denied); err != nil || denied { // a refused call has no result
+		denied := d.policy.refuses(w.Steps[n])
+		if err := signer.addStep(n, w.Steps[n], denied); err != nil || denied { // a refused call has no result
 			return err
 		}
 	}
 	return nil
+}
+
+// itemSigner adds the envelopes of one item to the chain of its lane.
+type itemSigner struct {
+	*submitter
+	lane *lane
+	item *work
+	key  *pci.PrivateKey
+
+	numbered bool // an envelope has the item's serial
+}
+
+// addStep signs a step, after those that lead the session to it. denied predicts that a rule refuses it.
+func (s *itemSigner) addStep(index int, step Step, denied bool) error {
+	if s.lane.chain.Ahead().Head == "" {
+		opening := Step{Data: []byte(`{"reason":"a turn of a session of an agent CLI"}`)}
+		if err := s.addEnvelope(stepBefore, "session.open", opening, false); err != nil {
+			return err
+		}
+	}
+
+	if to := detour(s.lane.chain.Ahead().State, step.To); to != "" {
+		if err := s.addEnvelope(stepBefore, actionTransition, moveSession(to), false); err != nil {
+			return err
+		}
+	}
+	return s.addEnvelope(index, actionTransition, step, denied)
+}
+
+func (s *itemSigner) addEnvelope(index int, action string, step Step, denied bool) error {
+	chain := &s.lane.chain
+	if chain.Room() == 0 || chain.Ahead().State == stateTerminated {
+		return errNoRoom
+	}
+
+	stored, err := pci.Parse(s.withoutCredentials(step.Data), pci.Limits{})
+	if err != nil {
+		return err
+	}
+	members := membersOf(stored)
+	members["session"] = s.lane.name()
+	if own := s.item.Serial; index != stepBefore && own.Number > 0 && !s.numbered {
+		members["serial"] = map[string]any{"machine": s.id(), "series": own.Series, "number": own.Number}
+		s.numbered = true
+	}
+	data, err := pci.FromGo(members)
+	if err != nil {
+		return err
+	}
+
+	next := client.Step[stepID]{
+		ID:      stepID{s.item.Seq, index},
+		Payload: &client.Payload{Action: action, Data: data},
+		Denied:  denied,
+	}
+	_, err = chain.Sign(next, func(p *client.Payload) (*client.Proof, error) { return s.complete(p, step.Texts) })
+	return err
+}
+
+// complete signs a payload. long has the texts whose digests the payload has already.
+func (s *itemSigner) complete(payload *client.Payload, long []detached.Text) (*client.Proof, error) {
+	payload, texts, err := payload.Detach(fullTexts(payload.Data)...)
+	if err != nil {
+		return nil, err
+	}
+
+	sender := client.Sender{Key: s.key, AgentID: s.lane.agent, Texts: client.TextsPlain}
+	under := client.Context{PolicyHash: s.policy.Hash, Region: s.policy.Region, Document: s.policy.Document}
+	proof, err := client.Complete(payload, sender, under)
+	if err != nil {
+		return nil, err
+	}
+
+	proof.Texts = sendableTexts(slices.Concat(long, texts))
+	return proof, nil
 }
 
 const actionTransition = "session.transition"
@@ -247,110 +341,4 @@ func (p *Policy) refuses(s Step) bool {
 	}
 	decision := effect.Decide(p.Rules, call.Effects).Decision
 	return decision == effect.Deny || decision == effect.Ask && call.Approval == ""
-}
-
-func withSession(data json.RawMessage, session string) (pci.Value, error) {
-	v, err := pci.Parse(data, pci.Limits{})
-	if err != nil {
-		return v, err
-	}
-	members := membersOf(v)
-	members["session"] = session
-	return pci.FromGo(members)
-}
-
-// settle takes the region's results for the first envelopes of a lane. It finishes items, and begins a pause if one is needed.
-func (d *submitter) settle(l *lane, results []client.ProofResult) error {
-	var why error // of the first envelope that was not recorded
-	l.tries++
-	for _, s := range l.chain.Take(results, time.Now()) {
-		if r := s.Receipt; r != nil && r.Agent != nil {
-			l.ClaimMax = r.Agent.ClaimMax
-		}
-		code, refusal := refusalOf(s.ProofResult)
-		why = cmp.Or(why, refusal)
-		at := slices.IndexFunc(l.items, func(w *work) bool { return w.Seq == s.ID.Seq && !w.finished })
-		var err error
-		switch {
-		case at < 0 || s.Follows || s.Fate == client.Dead:
-		case s.Fate == client.Undecided && refusal != nil:
-			d.pauseAfter(l.agent, s.Receipt, code, refusal)
-		case s.Fate == client.Invalid:
-			l.tries, err = 0, d.reject(l.items[at], refusal)
-		case s.Fate != client.Recorded:
-		case refusal != nil && (s.ID.Step == stepBefore || code == pci.RejectRoleViolation):
-			d.pause(l.agent, refusal, pauseRefused) // the cause is the agent's record or its registration, which can improve
-		case s.ID.Step != stepBefore:
-			l.tries, err = 0, d.recorded(l, l.items[at], s.ID.Step, s.Receipt)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	l.Outdated = l.Outdated || l.chain.Outdated()
-	if len(results) == 0 {
-		l.tries = 0
-	} else if l.tries >= triesMax {
-		l.tries = 0
-		d.pause(l.agent, cmp.Or(why, errors.New("the region records none of the agent's steps")), pauseRefused)
-	}
-	return nil
-}
-
-// refusalOf returns the code of a result and why the envelope was not accepted. The error is nil if it was, or if there is no result.
-func refusalOf(r client.ProofResult) (code pci.Code, err error) {
-	switch {
-	case r.Receipt != nil:
-		code, err = r.Receipt.Code, r.Receipt.Err()
-	case r.Problem != nil:
-		code, err = *cmp.Or(r.Problem.Code, new(pci.RejectInternalError)), r.Problem
-	}
-	switch code {
-	case pci.RejectTimestampStale:
-		err = fmt.Errorf("this machine's clock is behind the region's: %w", err)
-	case pci.RejectTimestampFuture:
-		err = fmt.Errorf("this machine's clock is ahead of the region's: %w", err)
-	}
-	return code, err
-}
-
-// pauseAfter begins the pause after a refusal that decides nothing. The receipt may be nil.
-func (d *submitter) pauseAfter(agent string, r *client.Receipt, code pci.Code, why error) {
-	switch {
-	case code == pci.RejectRoleViolation || code == pci.RejectTimestampFuture:
-		d.pause(agent, why, pauseRefused)
-	case r != nil && r.Agent != nil: // the agent's quota or breaker
-		d.pause(agent, why, max(time.Until(r.Agent.Until.Time()), pauseUnreachable))
-	default:
-		d.pause("", why, pauseUnreachable)
-	}
-}
-
-// recorded takes the receipt of a step that has its entry. If the region refused the step, it skips the later ones, which depend on it.
-func (d *submitter) recorded(l *lane, w *work, step int, r *client.Receipt) error {
-	if step < 0 || step >= len(w.Steps) {
-		return nil // only a changed journal can say so
-	}
-	p := Proof{To: w.Steps[step].To, Digest: r.Digest, Name: r.Name, Index: r.Index, Session: l.name(), reason: r.Reason}
-	if r.Ruling != nil {
-		p.approval, p.approver = r.Ruling.Approval, r.Ruling.Approver
-	}
-	if !r.Accepted() {
-		p.Message = words.Clip(r.Message, errorMax)
-	}
-	for len(w.Proofs) <= step { // the receipt of a result can come before that of its call, if a node failed to report that one
-		w.Proofs = append(w.Proofs, Proof{})
-	}
-	w.Proofs[step] = p
-	for !r.Accepted() && len(w.Proofs) < len(w.Steps) {
-		w.Proofs = append(w.Proofs, Proof{To: w.Steps[len(w.Proofs)].To, Skipped: "the step before it was refused: " + r.Name})
-	}
-	if len(w.Proofs) == len(w.Steps) && !slices.Contains(w.Proofs, Proof{}) {
-		return d.finish(w)
-	}
-	if l.Begun == nil {
-		l.Begun = map[uint64][]Proof{}
-	}
-	l.Begun[w.Seq] = w.Proofs
-	return nil
 }

@@ -113,6 +113,10 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 	if j.Decision != effect.Allow { // its first step may be submitted now, and the request may have a secret
 		t.note.Data.Input = recorded{Tool: ToolModel, Sealed: g.seal(m.Request)}
 	}
+	if refused := g.checkAdmitted(ctx, g.AgentID(m.Agent)); refused != nil {
+		g.withhold(ctx, c, r, t.note, refused)
+		return nil, unrecorded(refused)
+	}
 	if d, ok := g.withinLimits(ctx, c, t, r, judge.limits); !ok {
 		return nil, d
 	}

@@ -38,10 +38,10 @@ func (g *Governor) Move(ctx context.Context, from, to string, change func(*Confi
 	defer unlock()
 	next := g.Config
 	change(&next)
-	if unsent, err = g.unsign(next.Name); err != nil {
+	if unsent, err = g.unsign(next.Name, from != to || next.Name != g.Config.Name); err != nil {
 		return 0, err
 	}
-	if err := durable.RemoveIfExists(g.path(filePolicy)); err != nil {
+	if err := errors.Join(durable.RemoveIfExists(g.path(filePolicy)), os.RemoveAll(g.path(dirAdmissions))); err != nil {
 		return 0, fmt.Errorf("move the hooks to another region: %w", err)
 	}
 	if from != to {
@@ -78,13 +78,23 @@ func (g *Governor) endTurns(ctx context.Context) error {
 }
 
 // unsign removes signatures from all items, so that another region can accept them, and puts this machine's new name into the agent_ids.
-// It returns the number of items. The caller must hold both locks.
-func (g *Governor) unsign(name string) (count int, err error) {
+// With renumber, their serials begin at 1 again. It returns the number of items. The caller must hold both locks.
+func (g *Governor) unsign(name string, renumber bool) (count int, err error) {
+	if renumber {
+		if err := os.RemoveAll(g.path(dirCounters)); err != nil {
+			return 0, err
+		}
+	}
+
 	err = g.rewrite(0, func(e *entry, body []byte) []byte {
 		switch {
 		case e.Item != nil:
 			count++
 			e.Item.Agent = renamed(e.Item.Agent, name)
+			if renumber {
+				e.Item.Serial = g.nextSerial(e.Item.Agent)
+				g.useSerial(e.Item.Agent, e.Item.Serial)
+			}
 		case e.Pause != nil:
 			*e.Pause = pause{}
 		case e.Progress != nil:
@@ -114,7 +124,6 @@ func (g *Governor) changeKeys(from, to string) error {
 	if err := os.Rename(now, now+"-"+from); err != nil {
 		return err
 	}
-	clear(g.keys)
 	err := os.Rename(now+"-"+to, now)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = os.Mkdir(now, dirMode)

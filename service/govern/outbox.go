@@ -41,12 +41,13 @@ type OutboxItem struct {
 	Memory  *memo  `json:"memory,omitempty"`  // for the end of a turn
 	Pending string `json:"pending,omitempty"` // name of the call's note, which can then be deleted
 
-	Spent budget.Amount `json:"spent,omitzero"` // sum of data.spent of the steps
+	Spent  budget.Amount `json:"spent,omitzero"` // sum of data.spent of the steps
+	Serial serial        `json:"serial,omitzero"`
 
 	unstored bool // the item is submitted at once, past the journal
 
 	Proofs     []Proof `json:"proofs,omitempty"`     // results of the decided steps
-	Problem    string  `json:"problem,omitempty"`    // why the item was rejected
+	Problem    string  `json:"problem,omitempty"`    // why the region did not take its steps
 	Unreadable string  `json:"unreadable,omitempty"` // the steps of a rejected item, if they could not be decoded
 }
 
@@ -100,7 +101,8 @@ func keyOf(cli string) string {
 // sessionOf returns the id of a turn's session in the ledger.
 func (g *Governor) sessionOf(t *turn) string {
 	name := t.CLI
-	if name == "" || len(name) > 64 || strings.Trim(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_-") != "" {
+	plain := strings.Trim(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_-") == ""
+	if name == "" || len(name) > 64 || !plain || nodeRefuses(name) {
 		name = keyOf(t.CLI)
 	}
 	return fmt.Sprintf("hook-%s-%s.%d", g.id(), name, t.Number)
@@ -188,36 +190,63 @@ func (g *Governor) RoomFor(agent string) (err error) {
 // put adds an item to the outbox durably. fill sets the fields of the item and updates its turn,
 // or returns false if there is nothing to add. It runs while the outbox is locked, and must not use it.
 func (g *Governor) put(ctx context.Context, cli string, fill func(t *turn, i *OutboxItem) bool) error {
-	number, err := g.outbox.write(ctx, func(b *backlog) ([]byte, error) {
-		now, err := g.current(b, cli)
-		if err != nil {
-			return nil, err
-		}
-		t := now.next()
-		i := &OutboxItem{Version: itemVersion, Seq: b.Seq + 1, At: timeText(time.Now()), Session: g.sessionOf(&t)}
-		if !fill(&t, i) {
-			return nil, nil
-		}
-		if b.Items >= OutboxItemsMax {
-			return nil, fullOutbox(b.Items)
-		}
-		if i.Session == g.sessionOf(&t) {
-			if t.Agent != "" && t.Agent != i.Agent { // only the agent that opened a session may continue it
-				t.Number++
-				i.Session = g.sessionOf(&t)
-			}
-			t.Agent = i.Agent
-		}
-		g.count(&t, i)
-		i.Turn = t
-		g.reached("before-append")
-		return i.line()
-	})
+	number, err := g.appendItem(ctx, cli, fill)
 	if err != nil || number == 0 {
 		return err
 	}
 	g.reached("appended")
 	return g.outbox.sync(number)
+}
+
+// appendItem is [Governor.put] without the sync. It returns the number for [journal.sync], or 0 if it added nothing.
+func (g *Governor) appendItem(ctx context.Context, cli string, fill func(t *turn, i *OutboxItem) bool) (uint64, error) {
+	unlock, err := g.outbox.lock(ctx)
+	if err != nil {
+		return 0, err
+	}
+	defer unlock()
+
+	var item *OutboxItem
+	number, err := g.outbox.writeLocked(func(b *backlog) ([]byte, error) {
+		now, err := g.current(b, cli)
+		if err != nil {
+			return nil, err
+		}
+		t := now.next()
+		session := g.sessionOf(&t)
+
+		item = &OutboxItem{Version: itemVersion, Seq: b.Seq + 1, At: timeText(time.Now()), Session: session}
+		if !fill(&t, item) {
+			return nil, nil
+		}
+		if b.Items >= OutboxItemsMax {
+			return nil, fullOutbox(b.Items)
+		}
+
+		if item.Session == session {
+			if t.Agent != "" && t.Agent != item.Agent { // only the agent that opened a session may continue it
+				t.Number++
+				item.Session = g.sessionOf(&t)
+			}
+			t.Agent = item.Agent
+		}
+		g.count(&t, item)
+		item.Turn = t
+		item.Serial = g.nextSerial(item.Agent)
+
+		g.reached("before-append")
+		text, err := item.line()
+		if err != nil { // the record is too long, but its call may have run
+			item.Steps = []Step{item.standIn()}
+			return item.line()
+		}
+		return text, nil
+	})
+
+	if number > 0 {
+		g.useSerial(item.Agent, item.Serial)
+	}
+	return number, err
 }
 
 // line returns the item as a line of the journal.

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/bizra/bizra/internal/durable"
 )
@@ -53,6 +54,73 @@ func (g *Governor) endAbandoned(ctx context.Context) {
 		}
 		_ = l.Close()
 	}
+}
+
+const (
+	overdueAfter = 30 * time.Minute   // few calls run longer
+	overdueKept  = 7 * 24 * time.Hour // then no result is expected any more
+)
+
+// recordOverdue records the calls whose result has not come for long. If an agent CLI is killed, for example by its own
+// call, it reports neither the result nor the end of its turn. After an error, the next attempt finds the call again.
+func (g *Governor) recordOverdue(ctx context.Context, now time.Time) {
+	ctx, cancel := context.WithTimeout(ctx, recordWithin)
+	defer cancel()
+
+	for _, path := range g.glob(dirPending, "*", "*.json") {
+		info, err := os.Lstat(path)
+		if err != nil || strings.HasPrefix(info.Name(), modelNote) {
+			continue
+		}
+		if age := now.Sub(info.ModTime()).Abs(); age > overdueAfter {
+			_ = g.recordWithoutResult(ctx, path, age)
+		}
+	}
+}
+
+// recordWithoutResult records the call of a note. The note stays, so that a late result is recorded with its approval.
+func (g *Governor) recordWithoutResult(ctx context.Context, path string, age time.Duration) error {
+	resolving, err := acquire(ctx, g.path(lockResolve), lockPoll)
+	if err != nil {
+		return err
+	}
+	defer resolving.Close()
+
+	var note runningCall
+	if found, err := readIfWhole(path, &note); !found || note.Data.Meta == nil {
+		return err
+	}
+
+	// A repeat and a call with a signed approval have an entry too.
+	if note.Overdue || note.Again != nil || note.Session != "" {
+		if age > overdueKept {
+			return durable.RemoveIfExists(path)
+		}
+		return nil
+	}
+
+	cli, _ := note.Data.Meta["cli_session"].(string)
+	answers, err := g.lockAnswers(ctx, cli, note.Call)
+	if err != nil {
+		return err
+	}
+	defer answers.unlock()
+
+	// The result may have arrived in the meantime.
+	calls, err := g.pending(cli)
+	at := slices.IndexFunc(calls, func(p pendingCall) bool { return p.Record == note.Record })
+	if at < 0 {
+		return err
+	}
+
+	step := calls[at].unresolved(ResultUnknown, "no result of a tool call was reported for a long time")
+	result := &LogLine{ID: note.Record, Result: ResultUnknown}
+	if err := g.putCall(ctx, cli, &note, "", result, func(*turn) []Step { return []Step{step} }); err != nil {
+		return err
+	}
+
+	note.Overdue = true
+	return writeJSON(path, &note, false)
 }
 
 func (g *Governor) pendingPath(cli, call string) string {

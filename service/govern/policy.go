@@ -23,6 +23,7 @@ type Policy struct {
 	Region   string              `json:"region,omitempty"` // region of the constitution; "" for the built-in one
 	Hash     string              `json:"policy_hash"`
 	Document string              `json:"document_digest,omitempty"` // of the federation document that has the constitution
+	Closed   bool                `json:"closed,omitempty"`          // agents cannot register themselves in the region
 	Rules    []effect.Rule       `json:"rules"`
 	Labels   map[string][]string `json:"labels,omitempty"`
 	Spending budget.Limits       `json:"spending,omitzero"`
@@ -171,6 +172,7 @@ func (g *Governor) Refresh(ctx context.Context) (*Policy, error) {
 	}
 	p := PolicyOf(c)
 	p.Region, p.Document = got.Region, got.DocumentDigest
+	p.Closed = !c.Limits.OpenRegistration
 	if p.Pinned, err = g.pinned(ctx, region); err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -94,7 +95,11 @@ func (g *Governor) record(tool string, text []byte, private bool) (r recorded, h
 	if err != nil { // the text is too long or not valid UTF-8
 		return recorded{Tool: tool, Sealed: g.seal(text)}, RecordDigest + ", because the text does not fit into a proof"
 	}
-	return recorded{Tool: tool, Text: v.AppendCanonical(nil)}, RecordFull
+	canonical := v.AppendCanonical(nil)
+	if secret.In(string(canonical)) || nodeRefuses(string(canonical)) {
+		return recorded{Tool: tool, Sealed: g.seal(text)}, RecordDigest + ", because the text has a secret"
+	}
+	return recorded{Tool: tool, Text: canonical}, RecordFull
 }
 
 // fullTexts returns the members of payload.data that have a full text. They are sent beside the envelope, even if the configuration has
@@ -163,6 +168,7 @@ type runningCall struct {
 	Owner      string   `json:"owner,omitempty"`   // see [Governor.OwnCalls]
 	Transcript string   `json:"transcript,omitempty"`
 	Changed    bool     `json:"changed,omitempty"` // another hook changed the input
+	Overdue    bool     `json:"overdue,omitempty"` // the call is recorded without a result; see [Governor.recordOverdue]
 	Private    bool     `json:"private,omitempty"` // the result may have the words of a memory
 	Against    string   `json:"against,omitempty"` // rule that forbids the call
 	Again      *LogLine `json:"again,omitempty"`   // of a repeat after the call was recorded; it counts only if it gets a result
@@ -340,6 +346,8 @@ func moveSession(to string) Step {
 	s := transition(to, "move_session", "session", map[string]string{"to": to}, "Leads the session from one tool call to the next.")
 	if s.Observation = new(observedDone); to == stateFailed {
 		s.Reason, s.Observation = "a call has no result", new(observedUnknown)
+	} else {
+		s.OperationType = "read" // the only type that a step to computing may have without effects
 	}
 	return s.step()
 }

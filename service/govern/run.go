@@ -17,6 +17,7 @@ const recordWithin = 10 * time.Second
 // notes; for the user, why the region does not accept records, and the notes that are new. A door need not call Begin.
 func (g *Governor) Begin(ctx context.Context, s Session) (memory, warning string, err error) {
 	err = g.report(ctx, &Call{Agent: s.Agent, Session: s.ID, Event: "begin of a session"}, func(ctx context.Context, g *Governor) (err error) {
+		g.recordOverdue(ctx, time.Now()) // there may be no service to do it
 		if err = g.submitNow(ctx); err == nil {
 			memory, err = g.recall(s.Folder)
 			notes, unseen := g.sessionNotes(ctx, s)
@@ -176,7 +177,7 @@ func (g *Governor) end(ctx context.Context, s Session) error {
 // resolve records the calls of a session without a reported result, or only those that were refused.
 func (g *Governor) resolve(ctx context.Context, s Session, onlyRefused bool) error {
 	cli := s.ID
-	l, err := acquire(ctx, g.path("resolve.lock"), lockPoll) // otherwise two processes could record the same call
+	l, err := acquire(ctx, g.path(lockResolve), lockPoll) // otherwise two processes could record the same call
 	if err != nil {
 		return err
 	}
@@ -191,7 +192,7 @@ func (g *Governor) resolve(ctx context.Context, s Session, onlyRefused bool) err
 			continue
 		}
 		held, err := g.lockAnswers(ctx, cli, p.Call)
-		if err == nil && p.Again != nil {
+		if err == nil && (p.Again != nil || p.Overdue) {
 			err = g.forgetPending(cli, p.key)
 		} else if err == nil && !missing(g.pendingPath(cli, p.key)) { // otherwise its result has just arrived
 			err = g.putCall(ctx, cli, &p.runningCall, p.key, &LogLine{ID: p.Record, Result: result}, func(*turn) []Step { return []Step{p.unresolved(result, reason)} })

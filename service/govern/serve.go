@@ -67,6 +67,7 @@ func (d *submitter) serve(ctx context.Context, refreshed chan<- struct{}, report
 		d.force = false
 		if !time.Now().Before(refresh) {
 			d.endAbandoned(ctx)
+			d.recordOverdue(ctx, time.Now())
 			d.tidy(ctx)
 			var p *Policy
 			p, err = d.Refresh(ctx)

@@ -124,7 +124,7 @@ func TestAgentsDoNotWaitForEachOther(t *testing.T) {
 	tell(t, h, bashBefore("s1", "t2", deniedCommand))
 	tellAs(t, h, agentcli.Codex, bashBefore("s2", "t3", deniedCommand))
 	setPause(t, h, pause{})
-	setPause(t, h, pause{h.AgentID("claude-code"), time.Now().Add(pauseMax), "not registered"})
+	setPause(t, h, pause{Agent: h.AgentID("claude-code"), Until: time.Now().Add(pauseMax), Problem: "not registered"})
 	h.Config.Nodes = []string{region(t).URL}
 	d := h.newSubmitter(false)
 	defer d.region.Close()
@@ -144,14 +144,14 @@ func TestPause(t *testing.T) {
 	if p := pauses(t, h)[""]; waiting(t, h) != 1 || p.Until.Before(began.Add(pauseUnreachable)) || time.Until(p.Until) > pauseUnreachable || p.Problem == "" {
 		t.Fatalf("%d records wait, with the pause %+v", waiting(t, h), p)
 	}
-	setPause(t, h, pause{"", time.Now().Add(pauseMax), "away"}) // a short pause may be over on a busy machine
+	setPause(t, h, pause{Agent: "", Until: time.Now().Add(pauseMax), Problem: "away"}) // a short pause may be over on a busy machine
 	d := h.newSubmitter(false)
 	defer d.region.Close()
 	if err := d.submitAll(t.Context()); !errors.Is(err, errLater) || !strings.Contains(err.Error(), "waits another") {
 		t.Errorf("%v, want a pause", err)
 	}
 	// A pause from a wrong clock is ignored.
-	setPause(t, h, pause{"", time.Now().Add(365 * 24 * time.Hour), "away"})
+	setPause(t, h, pause{Agent: "", Until: time.Now().Add(365 * 24 * time.Hour), Problem: "away"})
 	if err := d.submitAll(t.Context()); !errors.Is(err, errLater) || strings.Contains(err.Error(), "waits another") {
 		t.Errorf("%v, want another attempt", err)
 	}

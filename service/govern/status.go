@@ -12,19 +12,20 @@ import (
 
 // HomeStatus describes a home.
 type HomeStatus struct {
-	Dir       string         `json:"dir"`
-	Mode      string         `json:"mode"`
-	Protected bool           `json:"protected"`          // settings need the approver's signature
-	Unsigned  []Change       `json:"unsigned,omitempty"` // changes without it, which are not in force
-	Nodes     []string       `json:"nodes"`
-	Record    string         `json:"record"`
-	Region    string         `json:"region,omitempty"` // region of the constitution in use; "" for the built-in one
-	Unsent    []Unsent       `json:"unsent"`           // records in the outbox, oldest first
-	Rejected  int            `json:"rejected"`         // records that no region accepts
-	Decisions map[string]int `json:"decisions"`        // of the newest 1000 calls, as are the fields below
-	Errors    int            `json:"errors"`
-	P50Micros int64          `json:"decision_p50_us"`
-	P99Micros int64          `json:"decision_p99_us"`
+	Dir       string            `json:"dir"`
+	Mode      string            `json:"mode"`
+	Protected bool              `json:"protected"`          // settings need the approver's signature
+	Unsigned  []Change          `json:"unsigned,omitempty"` // changes without it, which are not in force
+	Nodes     []string          `json:"nodes"`
+	Record    string            `json:"record"`
+	Region    string            `json:"region,omitempty"` // region of the constitution in use; "" for the built-in one
+	Unsent    []Unsent          `json:"unsent"`           // records in the outbox, oldest first
+	Rejected  int               `json:"rejected"`         // copies of records that the region did not take in full
+	Denied    map[string]string `json:"denied,omitempty"` // why all calls of an agent are denied, by agent_id
+	Decisions map[string]int    `json:"decisions"`        // of the newest 1000 calls, as are the fields below
+	Errors    int               `json:"errors"`
+	P50Micros int64             `json:"decision_p50_us"`
+	P99Micros int64             `json:"decision_p99_us"`
 }
 
 // Unsent is a record in the outbox.
@@ -47,6 +48,9 @@ func (g *Governor) Status() (*HomeStatus, error) {
 	var pauses map[string]pause
 	if err := g.outbox.look(func(b *backlog) { pauses = maps.Clone(b.Pauses) }); err != nil {
 		return nil, err
+	}
+	if s.Mode != Observe {
+		s.Denied = g.refusals(pauses)
 	}
 	err = g.each(func(i *OutboxItem) error {
 		s.Unsent = append(s.Unsent, Unsent{i.Seq, i.Kind, i.Tool, i.At, cmp.Or(pauses[i.Agent].Problem, pauses[""].Problem)})
@@ -84,7 +88,7 @@ func (g *Governor) Agents(former string) ([]string, error) {
 func (g *Governor) heldBack() (message string) {
 	_ = g.outbox.look(func(b *backlog) { // `bizra hook status` shows errors and short waits
 		for _, agent := range slices.Sorted(maps.Keys(b.Pauses)) {
-			if p := b.Pauses[agent]; message == "" && b.Items > 0 && time.Until(p.Until) > pauseRefused {
+			if p := b.Pauses[agent]; message == "" && !p.Denies && b.Items > 0 && time.Until(p.Until) > pauseRefused {
 				message = fmt.Sprintf("The region does not accept %d records of bizra yet. None is lost, and you can continue to work. %s", b.Items, p.Problem)
 			}
 		}

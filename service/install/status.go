@@ -22,32 +22,33 @@ const (
 
 // Status describes a user's service and hooks.
 type Status struct {
-	Home       string          `json:"home"`
-	Process    int             `json:"process"`     // id of the service's process; 0 if it does not run
-	Stopped    bool            `json:"stopped"`     // by `bizra down`
-	HookBroken string          `json:"hook_broken"` // program of the hook that is missing or not executable
-	Restarts   string          `json:"restarts"`
-	Log        string          `json:"log"` // command that shows the service's log
-	Governed   []string        `json:"governed"`
-	Ungoverned []string        `json:"ungoverned"`                // CLIs without the hook
-	Faults     []string        `json:"settings_faults,omitempty"` // why settings cannot have the hook
-	Off        []string        `json:"hooks_off,omitempty"`       // CLIs with a setting that can turn hooks off in the current folder
-	Mode       string          `json:"mode"`
-	Protected  bool            `json:"protected"`          // settings need the approver's signature
-	Unsigned   []govern.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
-	Receiver   string          `json:"receiver,omitempty"` // URL to which calls are exported
-	Region     string          `json:"region"`
-	Federation string          `json:"federation"`
-	Joined     bool            `json:"joined"`               // the region is a team's
-	Entries    int64           `json:"entries"`              // in the region's ledger
-	Problem    string          `json:"problem,omitempty"`    // why the region did not answer
-	WordsOnly  bool            `json:"words_only,omitempty"` // the region's embedding endpoint fails
-	Unsent     int             `json:"unsent"`
-	Oldest     *govern.Unsent  `json:"oldest_unsent,omitempty"`
-	Refused    int             `json:"refused"`                         // records that no region accepts
-	Waiting    int             `json:"waiting"`                         // calls that wait for an approval
-	NoApproval bool            `json:"approver_unregistered,omitempty"` // the team's region does not know the user's approver key
-	Calls      []client.Call   `json:"calls"`                           // the newest
+	Home       string            `json:"home"`
+	Process    int               `json:"process"`     // id of the service's process; 0 if it does not run
+	Stopped    bool              `json:"stopped"`     // by `bizra down`
+	HookBroken string            `json:"hook_broken"` // program of the hook that is missing or not executable
+	Restarts   string            `json:"restarts"`
+	Log        string            `json:"log"` // command that shows the service's log
+	Governed   []string          `json:"governed"`
+	Ungoverned []string          `json:"ungoverned"`                // CLIs without the hook
+	Faults     []string          `json:"settings_faults,omitempty"` // why settings cannot have the hook
+	Off        []string          `json:"hooks_off,omitempty"`       // CLIs with a setting that can turn hooks off in the current folder
+	Mode       string            `json:"mode"`
+	Protected  bool              `json:"protected"`          // settings need the approver's signature
+	Unsigned   []govern.Change   `json:"unsigned,omitempty"` // changes without it, which are not in force
+	Receiver   string            `json:"receiver,omitempty"` // URL to which calls are exported
+	Region     string            `json:"region"`
+	Federation string            `json:"federation"`
+	Joined     bool              `json:"joined"`               // the region is a team's
+	Entries    int64             `json:"entries"`              // in the region's ledger
+	Problem    string            `json:"problem,omitempty"`    // why the region did not answer
+	WordsOnly  bool              `json:"words_only,omitempty"` // the region's embedding endpoint fails
+	Unsent     int               `json:"unsent"`
+	Oldest     *govern.Unsent    `json:"oldest_unsent,omitempty"`
+	Refused    int               `json:"refused"`                         // records that the region did not take in full
+	Denied     map[string]string `json:"denied,omitempty"`                // why all calls of an agent are denied, by agent_id
+	Waiting    int               `json:"waiting"`                         // calls that wait for an approval
+	NoApproval bool              `json:"approver_unregistered,omitempty"` // the team's region does not know the user's approver key
+	Calls      []client.Call     `json:"calls"`                           // the newest
 
 	MCP []*agentcli.MCPClient `json:"mcp,omitempty"` // clients that have no hook
 }
@@ -132,6 +133,7 @@ func (s *Status) readRecords(ctx context.Context, g *govern.Governor) error {
 		return err
 	}
 	s.Mode, s.Unsent, s.Refused = of.Mode, len(of.Unsent), of.Rejected
+	s.Denied = of.Denied
 	s.Protected, s.Unsigned = of.Protected, of.Unsigned
 	to, err := calllog.Receiver(g)
 	if s.Receiver = to.URL; err != nil {

@@ -132,7 +132,7 @@ func (b heldBody) Close() error {
 }
 
 // machineUnknown ends the message of a tunnel whose key the region refuses.
-const machineUnknown = "does not know this machine yet: `bizra join` shows the command that an operator must run"
+const machineUnknown = "does not know this machine yet, or has revoked it: `bizra join` shows the command that an operator must run"
 
 // IsMachineUnknown reports whether a request to the service failed because the region refuses this machine's key.
 func IsMachineUnknown(err error) bool {
@@ -162,6 +162,9 @@ func (u *tunnel) unanswered(w http.ResponseWriter, r *http.Request, err error) {
 		Detail: fmt.Sprintf("no node of region %s answers: %v; if its servers have changed, run `bizra join ADDRESS` with a new one", u.team.Region, err)}
 	if errors.Is(err, p2p.ErrCallRefused) {
 		p.Detail = "region " + u.team.Region + " " + machineUnknown
+
+		// The code makes the governor deny calls. The status stays, so that a client tries another voter first.
+		p.Code = new(pci.RejectRoleViolation)
 	}
 	w.Header().Set("Content-Type", client.MediaProblem)
 	w.WriteHeader(p.Status)

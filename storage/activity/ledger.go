@@ -245,6 +245,17 @@ func isResult(e *fsm.Entry) bool {
 	return !judged && (to == session.Validated || to == session.Failed)
 }
 
+// onlyEnvelopeRefused reports whether a refusal says nothing about a call, because its sender signs the step again.
+// That is so after a new constitution, and for the stand-in of a record.
+func onlyEnvelopeRefused(e *fsm.Entry) bool {
+	if e.Outcome.Code == pci.Success {
+		return false
+	}
+
+	_, isStandIn := e.Envelope.Payload.Data.At("meta").Get("stand_in")
+	return e.Outcome.Code == pci.RejectPolicyMismatch || (isStandIn && e.Outcome.Ruling == nil)
+}
+
 func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
 	if s := e.Outcome.Step; s != nil && s.Step == fsm.StepAdopt {
 		return w.newRules(e, "the regions", s.Version)
@@ -256,6 +267,7 @@ func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
 	to, _ := session.ParseState(text(data, "to")) // the state machine has checked this
 	_, judged := data.Get("effects")
 	switch action := e.Envelope.Payload.Action; {
+	case onlyEnvelopeRefused(e):
 	case action == "session.transition" && (to == session.Computing || judged):
 		return w.call(v, e, to)
 	case e.Outcome.Code != pci.Success:
@@ -380,9 +392,13 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 		r.Main = new(slices.MinFunc(r.Effects, effect.BySeverity))
 	}
 	verdict := text(meta, "verdict")
+
+	// A hook submits a call after it has run, so no refusal of the region has stopped it.
+	ran := reported && text(meta, "judged_by") != "" && r.Result != "refused" && r.Result != "blocked"
 	switch {
-	case receipt.Code != pci.Success && ruling != nil && ruling.Decision != effect.Allow && reported && text(meta, "judged_by") != "":
+	case receipt.Code != pci.Success && ran:
 		r.Decision = wire.CallObserved
+		r.Rule = cmp.Or(r.Rule, receipt.Reason)
 	case receipt.Code != pci.Success:
 		r.Decision, r.Message = wire.CallStopped, receipt.Message()
 		if ruling != nil && ruling.Decision == effect.Ask {

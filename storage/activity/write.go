@@ -174,8 +174,7 @@ func (w *Writer) FindProof(entry int64, digest string) *Row {
 // otherHalf returns the row with the proof of a log line, or the row with the log line of a proof. It returns nil if there is none.
 // The agent must match too, because another agent could name the same line in its proof.
 //
-// Both must agree on whether the call was stopped. The hook signs a proof again that was refused for an old constitution or session head,
-// and such a refusal must not mark a call that ran.
+// Both must agree on whether the call was stopped. Otherwise a refused proof could mark a call that ran.
 func (w *Writer) otherHalf(r *Row) *Row {
 	if r == nil || r.Line == "" {
 		return nil

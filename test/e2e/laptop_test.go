@@ -57,11 +57,25 @@ func TestLaptopRegistersTheAgentOfAnotherDoor(t *testing.T) {
 		t.Errorf("bizra join must name the agent that worked before, and say where its memories stay:\n%s%s", said, out)
 	}
 	registerLaptop(t, r, voter, out)
-	if reason := u.sdkCall("planner", "weather"); reason != "" {
-		t.Fatal(reason)
+
+	// A call runs if the region does not answer in time, and is then recorded after the registration.
+	ran := 0
+	awaitAnswer := func(denied bool) {
+		Await(t, fmt.Sprint("wait until the new agent's denial is ", denied), func(context.Context) error {
+			reason := u.sdkCall("planner", "weather")
+			if reason == "" {
+				ran++
+			}
+			if (reason != "") != denied {
+				return fmt.Errorf("its call gets the answer %q", reason)
+			}
+			return nil
+		})
 	}
+	awaitAnswer(true)
 	registerLaptop(t, r, voter, u.must("join"))
-	u.awaitRecorded(voter.Client(), 1)
+	awaitAnswer(false)
+	u.awaitRecorded(voter.Client(), ran)
 }
 
 // TestLaptopUsesAnyVoter joins through a member, and then loses that member and each voter in turn.

@@ -223,12 +223,14 @@ func TestJoinTeam(t *testing.T) {
 	u.call("c1", "git status")
 	u.awaitRecorded(u.client(), 1)
 
+	first := regexp.MustCompile(`"id":"(\w+)"`).FindStringSubmatch(u.must("log", "--json", "--limit", "1"))[1]
+
 	wrong := regexp.MustCompile(`/tcp/\d+`).ReplaceAllString(node.Ready.Address, "/tcp/1")
 	if out, stderr, code := u.run("join", wrong); code != 1 || out != "" || strings.Count(stderr, "\n") != 1 || !strings.Contains(stderr, "check that the node runs") {
 		t.Errorf("with a wrong port, bizra join ends with %d and prints\n%s%s", code, out, stderr)
 	}
 	out := u.must("join", node.Ready.Address)
-	u.call("c2", "git diff")
+	u.awaitAnswer("does not know this machine")
 	if answer := u.event("PreToolUse", "c3", "rm -rf /usr/lib"); !strings.Contains(answer, `"deny"`) {
 		t.Errorf("before the laptop is registered, deleting the system is answered %s, want a denial", answer)
 	}
@@ -247,7 +249,9 @@ func TestJoinTeam(t *testing.T) {
 		}
 		return strings.Fields(strings.NewReplacer("\\\n", " ", "FILE", team.Operator, "URL", node.Ready.HTTP).Replace(command))[1:]
 	}
-	u.must(operate(out)...)           // the operator may use bizra on the same machine
+	u.must(operate(out)...) // the operator may use bizra on the same machine
+	u.awaitAnswer("{}")
+	u.call("c2", "git diff")
 	u.awaitRecorded(node.Client(), 1) // the call before joining stays in the laptop's own ledger
 	if out := u.must("join"); !strings.HasPrefix(out, "new records go to region acme of acme\n") {
 		t.Errorf("once the laptop is registered, bizra join prints %s", out)
@@ -270,7 +274,7 @@ func TestJoinTeam(t *testing.T) {
 		return nil
 	})
 	u.must("bundle", own[1], "--wait")
-	if _, stderr, code := u.run("bundle", "--call", "3"); code != 1 || !strings.Contains(stderr, "from before `bizra join`") {
+	if _, stderr, code := u.run("bundle", "--call", first); code != 1 || !strings.Contains(stderr, "from before `bizra join`") {
 		t.Errorf("for the call before joining, bizra bundle ends with %d and prints %s", code, stderr)
 	}
 	if out := u.must("log", "show", "1"); !strings.Contains(out, "checked: the signed proof in the ledger says the same") {
@@ -294,7 +298,7 @@ func TestJoinTeam(t *testing.T) {
 	other := newUser(t)
 	other.up()
 	other.must("join", node.Ready.Address)
-	other.call("c1", "go build ./...")
+	other.event("PostToolUse", "c1", "go build ./...") // it began before joining
 	if s := other.status(); s.Unsent == 0 {
 		t.Errorf("before the laptop is registered its status is %+v, want records that wait", s)
 	}
@@ -305,7 +309,23 @@ func TestJoinTeam(t *testing.T) {
 	if _, stderr, code := other.run(operate(other.must("join", node.Ready.Address))...); code != 3 || !strings.Contains(stderr, "run `bizra join --name NAME`") {
 		t.Errorf("registering a second laptop with the same name ends with %d and prints %s", code, stderr)
 	}
-	other.call("c2", "go vet ./...")
+	other.event("PostToolUse", "c2", "go vet ./...")
 	other.must(operate(other.must("join", "--name", "other"))...)
 	other.awaitRecorded(node.Client(), 2)
+
+	// Revoking the machine stops all its agents.
+	other.must("agent", "revoke", "other", "--node", node.Ready.HTTP, "--operator-key", team.Operator)
+	other.event("PostToolUse", "c3", "go test ./...")
+	other.awaitAnswer("or has revoked it")
+}
+
+// awaitAnswer asks about a harmless call, which never runs, until the hook's answer has a text.
+func (u *user) awaitAnswer(want string) {
+	u.t.Helper()
+	Await(u.t, "wait until the hook answers "+want, func(context.Context) error {
+		if answer := u.event("PreToolUse", "probe", "git status"); !strings.Contains(answer, want) {
+			return errors.New(answer)
+		}
+		return nil
+	})
 }
