@@ -108,7 +108,7 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	switch {
 	case r.Model != o.Model:
 		return nil, refuse(http.StatusNotFound, "this provider shares only the model %q", o.Model)
-	case r.NamesURLOrFile() || hasText(all, refersOutside):
+	case r.NamesURLOrFile() || hasMember(all, refersOutside):
 		return nil, refuse(http.StatusBadRequest, "a request to a shared model may not name a URL or a file: send the content itself")
 	case r.Pinned:
 		return nil, refuse(http.StatusBadRequest, "a shared model cannot continue what a backend has stored or signed: start a new conversation")
@@ -118,8 +118,9 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 		return nil, refuse(http.StatusBadRequest, "a shared model reports at most %d log-probabilities for a token: lower %q", candidatesMax, "top_logprobs")
 	case !callersTools(members["tools"]):
 		return nil, refuse(http.StatusBadRequest, "a shared model runs no tools at the provider: declare only functions")
-	case hasText([]any{all["tools"], all["response_format"], all["text"], all["output_config"]}, isPattern):
-		return nil, refuse(http.StatusBadRequest, "a shared model accepts no regular expression in a schema: remove each %q", "pattern")
+	case hasRegexp(all):
+		return nil, refuse(http.StatusBadRequest, "a shared model accepts no regular expression or grammar in a schema: "+
+			`remove each "pattern", "patternProperties", "regex" and grammar`)
 	case o.caches && api == dialect.Messages: // in this API, llama.cpp ignores cache_prompt
 		return nil, refuse(http.StatusBadRequest, "the provider's llama.cpp needs --no-cache-prompt to serve the API Messages: use Chat Completions or Responses")
 	}
@@ -144,19 +145,58 @@ func fewCandidates(count []byte) bool {
 }
 
 // refersOutside reports whether a member of a JSON Schema refers to another document, which some backends would fetch.
-func refersOutside(name, text string) bool { return name == "$ref" && !strings.HasPrefix(text, "#") }
+func refersOutside(name string, value any) bool {
+	target, isText := value.(string)
+	return name == "$ref" && isText && !strings.HasPrefix(target, "#")
+}
 
-// isPattern reports whether a member of a JSON Schema is a regular expression. Some crash llama.cpp, such as ^*$.
-func isPattern(name, _ string) bool { return name == "pattern" }
+// hasRegexp reports whether a request has a regular expression that a backend may compile. Some crash llama.cpp, such
+// as ^*$.
+func hasRegexp(request map[string]any) bool {
+	for name, value := range request {
+		matches := isRegexp
+		if name == "messages" || name == "input" || name == "metadata" {
+			matches = declaresRegexp // the arguments of an earlier call, such as a pattern for grep, are only text
+		}
+		if hasMember(value, matches) {
+			return true
+		}
+	}
+	return false
+}
 
-// hasText reports whether an object in v has a member that is a text and matches.
-func hasText(v any, matches func(name, text string) bool) bool {
+// declaresRegexp reports whether a member of a message declares tools that have a regular expression.
+func declaresRegexp(name string, value any) bool {
+	return strings.EqualFold(name, "tools") && hasMember(value, isRegexp)
+}
+
+// isRegexp reports whether a member of a schema or a format has a regular expression, or a grammar, which can contain
+// one. It ignores where the member is, because $ref can make a schema of any object. A property that is only named
+// "pattern" is not a text, and passes.
+func isRegexp(name string, value any) bool {
+	text, isText := value.(string)
+
+	switch strings.ToLower(name) { // a backend in Go ignores the case
+	case "patternproperties":
+		return true
+	case "pattern", "regex", "grammar":
+		return isText
+	case "type":
+		return text == "regex" || text == "grammar"
+	case "schema", "json_schema", "input_schema", "parameters":
+		return strings.Contains(text, "{") // a backend may decode it, and find a schema that was not checked
+	}
+	return false
+}
+
+// hasMember reports whether an object in v has a member that matches.
+func hasMember(v any, matches func(name string, value any) bool) bool {
 	switch v := v.(type) {
 	case []any:
-		return slices.ContainsFunc(v, func(item any) bool { return hasText(item, matches) })
+		return slices.ContainsFunc(v, func(item any) bool { return hasMember(item, matches) })
 	case map[string]any:
 		for name, member := range v {
-			if text, is := member.(string); is && matches(name, text) || hasText(member, matches) {
+			if matches(name, member) || hasMember(member, matches) {
 				return true
 			}
 		}
