@@ -21,11 +21,14 @@ import (
 
 // TestNoProofStopsApply sends proofs of every action with any values that a sender can choose: texts and numbers at their limits, heads
 // of other sessions, missing members. An error of Apply would stop every replica, and stop it again after each start.
+// The test fails for a new action until [chooser.data] draws its data.
 func TestNoProofStopsApply(t *testing.T) {
 	words := func(d *federation.Document) { d.Constitution.Composite.Fidelity = constitution.FidelityOfWords }
 	feds := []*testfed.Federation{testfed.New(1, 1, testfed.DefaultRules, testfed.Market, testfed.Lenient),
 		testfed.New(1, 1, testfed.Rules, testfed.Open, testfed.Lenient, words), testfed.New(1, 1, testfed.DefaultRules)}
+	known := knownActions(t)
 	accepted := map[string]int{}
+	recorded := map[string]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		fed := rapid.SampledFrom(feds).Draw(rt, "federation")
 		r := newRig(t, fed)
@@ -35,9 +38,10 @@ func TestNoProofStopsApply(t *testing.T) {
 		if fed == feds[0] {
 			r.trades("alice", "acme", 8)
 		}
-		for range 30 {
+		c.child = r.child("leaf", rapid.IntRange(1, 2).Draw(rt, "regions of the child"))
+		for _, action := range c.actions(known) {
 			r.now += rapid.SampledFrom([]int64{0, 0, 0, 0, 1, 1000, minute, hour, oneDay}).Draw(rt, "later")
-			env := c.proof()
+			env := c.proof(action)
 			if env == nil {
 				continue
 			}
@@ -57,6 +61,12 @@ func TestNoProofStopsApply(t *testing.T) {
 			if first.Accepted() {
 				accepted[env.Payload.Action]++
 			}
+			if first.HasEntry {
+				recorded[action]++
+			}
+			if first.Accepted() && action == fsm.ActionMemoryStore {
+				c.memories = append(c.memories, fmt.Sprintf("%x", first.Digest))
+			}
 			if first.Head != "" {
 				c.heads = append(c.heads, first)
 			}
@@ -69,28 +79,32 @@ func TestNoProofStopsApply(t *testing.T) {
 			rt.Fatal(err)
 		}
 	})
-	if len(accepted) < 8 || accepted["session.transition"] < 15 {
+
+	t.Logf("entries: %v", recorded)
+	for _, action := range known {
+		needsDocument := strings.HasPrefix(action, "federation.") || action == fsm.ActionRegionRecover
+		if recorded[action] == 0 && !needsDocument {
+			t.Errorf("no %s got an entry: draw data that passes the first gates", action)
+		}
+	}
+	if len(accepted) < 15 || accepted["session.transition"] < 15 {
 		t.Errorf("too few proofs were accepted for the test to say much: %v", accepted)
 	}
 }
 
 // chooser draws the values that a sender can choose.
 type chooser struct {
-	rt      *rapid.T
-	r       *rig
-	senders []*testfed.Sender
-	heads   []fsm.Receipt // that made nodes of sessions
-	at      fsm.Receipt   // where the proof under way builds on
+	rt       *rapid.T
+	r        *rig
+	senders  []*testfed.Sender
+	child    child
+	memories []string      // ids
+	heads    []fsm.Receipt // that made nodes of sessions
+	at       fsm.Receipt   // where the proof under way builds on
 }
 
-func (c *chooser) proof() *pci.Envelope {
-	s := rapid.SampledFrom(append([]*testfed.Sender{c.senders[0], c.senders[0], c.senders[0], c.senders[0]}, c.senders...)).Draw(c.rt, "sender")
-	action := rapid.SampledFrom([]string{"session.open", "session.transition", "session.transition", "session.transition", "session.branch", "session.merge",
-		"session.rollback", "pattern.elevate", "approval.grant", "approval.end", "market.issue", "market.reassess", "market.buy", "market.release", "market.pay",
-		"agent.register", "agent.revoke", "region.voter", "federation.adopt", "region.recover", "\x00"}).Draw(c.rt, "action")
-	if strings.HasPrefix(action, "agent.") || strings.HasPrefix(action, "region.") {
-		s = c.senders[len(c.senders)-1]
-	}
+func (c *chooser) proof(action string) *pci.Envelope {
+	s := c.sender(action)
 	c.at = c.head()
 	data := c.data(action)
 	if rapid.IntRange(0, 15).Draw(c.rt, "spoil") == 0 {
@@ -193,6 +207,12 @@ func (c *chooser) data(action string) map[string]any {
 		return inMarket("licence", c.licence())
 	case "market.pay":
 		return inMarket("to", c.text(256), "amount_micro", c.count())
+	case "memory.store", "memory.forget":
+		return c.memoryData(action)
+	case "member.invite", "member.join":
+		return c.memberData(action)
+	case "child.register", "child.remove", "child.anchor", "child.adopt", "child.report":
+		return c.childData(action)
 	default:
 		return c.operates(action)
 	}
@@ -209,8 +229,16 @@ func (c *chooser) operates(action string) map[string]any {
 		return inMarket("agent_id", rapid.SampledFrom([]string{"bob", "new", "nobody"}).Draw(c.rt, "revoked"), "reason", c.text(1024))
 	case "region.voter":
 		return inMarket("op", rapid.SampledFrom([]string{"add", "remove", "transfer"}).Draw(c.rt, "op"), "node", key, "name", c.text(80))
-	default:
+	case "text.erase":
+		targets := [][]any{{"texts", []any{key}}, {"session", c.session()}, {"agent_id", c.agent()}}
+		return inMarket(rapid.SampledFrom(targets).Draw(c.rt, "erased")...)
+	case "region.recover":
+		return inMarket("survivor", key, "root", key, "entries", c.count())
+	case "federation.adopt", "federation.approve", "\x00":
 		return inMarket("version", c.count(), "digest", key)
+	default:
+		c.rt.Fatalf("the state machine knows the action %s: add it to chooser.data", action)
+		return nil
 	}
 }
 
@@ -234,6 +262,8 @@ func (c *chooser) transition() map[string]any {
 	add("intent", c.text(1024))
 	add("observation", c.share())
 	add("use", map[string]any{"tokens": c.count(), "time_ms": c.count()})
+	add("spent", map[string]any{"tokens": c.count(), "cost": c.count()})
+	add("via", []any{"active"})
 	add("task", rapid.SampledFrom([]string{"plan", "consensus"}).Draw(c.rt, "task"))
 	add("approval", rapid.SampledFrom([]string{"click", callID(0), callID(1)}).Draw(c.rt, "approval"))
 	add("resource", map[string]any{"type": "gpu", "quantity": c.count()})

@@ -1,0 +1,130 @@
+package fsm_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/test/kit/testfed"
+)
+
+// knownActions returns all actions of the state machine. It tries each string in the source that looks like one, so
+// nobody has to keep a list.
+func knownActions(t *testing.T) []string {
+	own, _ := filepath.Glob("*.go")
+	below, _ := filepath.Glob("*/*.go")
+	dotted := regexp.MustCompile(`"[a-z_-]+(\.[a-z_-]+)+"`)
+
+	var names []string
+	for _, file := range slices.Concat(own, below) {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, literal := range dotted.FindAllString(string(source), -1) {
+			names = append(names, strings.Trim(literal, `"`))
+		}
+	}
+	slices.Sort(names)
+
+	r := newRig(t, testfed.New(1, 1))
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
+		return strings.Contains(r.submit(r.byOperator(name, inMarket()))[0].Reason, "is not known here")
+	})
+}
+
+// actions draws the actions of one run: each known one, an unknown one, and more of those that build on each other.
+func (c *chooser) actions(known []string) []string {
+	frequent := []string{"session.transition", "session.transition", "session.transition", "session.open", "memory.store",
+		"session.branch", "session.merge", "approval.grant", "market.issue"}
+	more := rapid.SliceOfN(rapid.SampledFrom(frequent), 15, 15).Draw(c.rt, "more actions")
+
+	first := []string{"session.open", "memory.store", "member.invite", "member.join", "\x00"}
+	return append(first, rapid.Permutation(slices.Concat(more, known)).Draw(c.rt, "actions")...)
+}
+
+// sender usually returns a sender that may take the action.
+func (c *chooser) sender(action string) *testfed.Sender {
+	switch {
+	case rapid.IntRange(0, 3).Draw(c.rt, "any sender") == 3:
+		return rapid.SampledFrom(c.senders).Draw(c.rt, "sender")
+	case fsm.NeedsOperator(action), action == fsm.ActionApprovalGrant:
+		return c.senders[len(c.senders)-1]
+	case strings.HasPrefix(action, "child."):
+		return c.child.as("a")
+	case action == fsm.ActionMemberJoin:
+		token := c.r.fed.Keyholder(testfed.Key("token"), c.r.now)
+		token.AgentID = fmt.Sprintf("token-%.8x", token.Key.Public())
+		return token
+	}
+	return c.senders[0]
+}
+
+func (c *chooser) memoryData(action string) map[string]any {
+	id := rapid.SampledFrom(slices.Concat(c.memories, []string{callID(0)})).Draw(c.rt, "memory")
+	if action == fsm.ActionMemoryForget {
+		return inMarket("memory", id)
+	}
+
+	scope := rapid.SampledFrom([]string{"person", "team:a", "project:" + strings.Repeat("p", 128)}).Draw(c.rt, "scope")
+	options := [][]any{nil, {"replaces", id}, {"sources", []any{id}}, {"until", c.count()}, {"approval", callID(0)}}
+	return note(scope, c.text(4096), rapid.SampledFrom(options).Draw(c.rt, "option")...)
+}
+
+func (c *chooser) memberData(action string) map[string]any {
+	token := testfed.Key("token").Public()
+	if action == fsm.ActionMemberInvite {
+		digest := fmt.Sprintf("%x", c.r.fed.Document.Digest())
+		return inMarket("token", fmt.Sprintf("%x", token), "digest", digest, "until", c.count())
+	}
+
+	node := testfed.Key(rapid.SampledFrom([]string{"node", "token", "agent-alice", "a-1"}).Draw(c.rt, "node"))
+	draft, err := fsm.JoinDraft(c.r.fed.Document, "a", token, node)
+	if err != nil {
+		c.rt.Fatal(err)
+	}
+	return inMarket("node", draft.Data.At("node"), "node_signature", draft.Data.At("node_signature"))
+}
+
+func (c *chooser) childData(action string) (data map[string]any) {
+	name := rapid.SampledFrom([]string{c.child.Name, c.child.Name, strings.Repeat("c", 63)}).Draw(c.rt, "child")
+
+	var err error
+	switch action {
+	case fsm.ActionChildRegister:
+		document := c.child.Document
+		if rapid.Bool().Draw(c.rt, "its own parent") {
+			document = c.r.fed.Document
+		}
+		data, err = fsm.RegisterChildData("a", name, document)
+	case fsm.ActionChildAdopt:
+		_, adoption := c.child.adoption(unchanged)
+		if rapid.Bool().Draw(c.rt, "unsigned") {
+			adoption = &fsm.Adoption{Document: adoption.Document}
+		}
+		data, err = fsm.AdoptChildData("a", name, adoption)
+	case fsm.ActionChildAnchor:
+		size := rapid.SampledFrom([]int64{1, 1000, 1 << 40}).Draw(c.rt, "size")
+		certificate := c.child.Certificate("a", size, c.child.Ledger.Root(size), c.r.now)
+		hashes := rapid.SampledFrom([]int{0, 0, 1, 64}).Draw(c.rt, "hashes")
+		data = fsm.AnchorData("a", name, certificate, make([]ledger.Hash, hashes))
+	case fsm.ActionChildReport:
+		pattern := map[string]any{"name": c.text(128), "statement": c.text(2048), "children": c.count()}
+		data = inMarket("child", name, "patterns", []any{pattern})
+	default:
+		data = inMarket("child", name)
+	}
+
+	if err != nil {
+		c.rt.Fatal(err)
+	}
+	return data
+}
