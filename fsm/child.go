@@ -41,10 +41,11 @@ type childRecord struct {
 	Document       int64
 	DocumentDigest [32]byte
 	Removed        bool
-	Keys           []childKeys // from the document, so that an anchor does not have to parse it
-	Regions        []string    // of all its documents, sorted
-	WasAlone       bool        // the document before this one had one region, see [Machine.adoptChild]
-	Day, Adoptions int64       // adoptions on that day of log time
+	Keys           []childKeys      // from the document, so that an anchor does not have to parse it
+	Adopters       []federation.Key // of a child of one region: its operators and its recovery key
+	Regions        []string         // of all its documents, sorted
+	WasAlone       bool             // the document before this one had one region, see [Machine.adoptChild]
+	Day, Adoptions int64            // adoptions on that day of log time
 }
 
 type childKeys struct {
@@ -213,6 +214,12 @@ func (m *Machine) removeChild(j *judgement) error {
 // adoptChild follows a child to its next document.
 func (m *Machine) adoptChild(j *judgement) error {
 	c, a := j.sender.child.record, &j.act.child.adoption
+
+	// Anybody can send this proof, so it is refused before any document is parsed.
+	if j.sender.child.unlisted && !a.signedByOneOf(c.Adopters) {
+		return refuse(pci.RejectQuorumFailed, ReasonChildAdoption)
+	}
+
 	text, err := m.txn.Get(stateKeyOf(stateChildDocument, c.Name))
 	if err != nil {
 		return fmt.Errorf("read the document of child %q: %w", c.Name, err)
@@ -220,9 +227,6 @@ func (m *Machine) adoptChild(j *judgement) error {
 	was, err := federation.Parse(text)
 	if err != nil {
 		return fmt.Errorf("child %q: %w", c.Name, err)
-	}
-	if j.sender.child.unlisted && !a.signedIn(&was.Regions[0]) {
-		return refuse(pci.RejectQuorumFailed, ReasonChildAdoption)
 	}
 	// One region's recovery key may remove a second region. That is safe only if the first was trusted alone just before.
 	next, err := a.Check(was)
@@ -234,15 +238,29 @@ func (m *Machine) adoptChild(j *judgement) error {
 	return m.putChild(c, next, j.at.log)
 }
 
-// signedIn reports whether an operator or the recovery key of a region has signed the document's digest. [Adoption.Check] finds that
+// signedByOneOf reports whether one of the keys has signed the document's digest. [Adoption.Check] finds that
 // out too, but only after it has parsed the document, and a stranger can make that slow.
-func (a *Adoption) signedIn(r *federation.Region) bool {
+func (a *Adoption) signedByOneOf(keys []federation.Key) bool {
 	if a.Proof == nil {
 		return false
 	}
 	key, digest := a.Proof.Sender.PublicKey, federation.DigestOf(a.Document)
 	named, _ := a.Proof.Payload.Data.Get("digest")
-	return (r.IsOperator(key) || r.IsRecoveryKey(key)) && named.String() == hexOf(digest[:]) && a.Proof.Verify() == nil
+	return slices.Contains(keys, key) && named.String() == hexOf(digest[:]) && a.Proof.Verify() == nil
+}
+
+// adoptersOf returns the keys that may sign the next document of a child of one region. Several regions sign together.
+func adoptersOf(doc *federation.Document) []federation.Key {
+	if len(doc.Regions) > 1 {
+		return nil
+	}
+
+	region := &doc.Regions[0]
+	keys := slices.Clone(region.Operators)
+	if region.RecoveryKey != (federation.Key{}) {
+		keys = append(keys, region.RecoveryKey)
+	}
+	return keys
 }
 
 func checkChildSize(d *federation.Document) error {
@@ -275,6 +293,7 @@ func (m *Machine) putChild(c *childRecord, doc *federation.Document, t int64) er
 		return err
 	}
 	c.Federation, c.Document, c.DocumentDigest = doc.Name, doc.Version, doc.Digest()
+	c.Adopters = adoptersOf(doc)
 	m.scratch.Set(stateKeyOf(stateChildDocument, c.Name), doc.Canonical())
 	return save(m.enc, m.scratch, stateKeyOf(stateChild, c.Name), c)
 }

@@ -451,3 +451,17 @@ func FuzzChildProof(f *testing.F) {
 		c.r.checked()
 	})
 }
+
+func TestAStrangerDoesNotMakeAParentParseTheChildsDocument(t *testing.T) {
+	r := newRig(t, testfed.New(1, 1))
+	c := r.child("leaf", 1, testfed.DefaultRules)
+	c.Cosign["a"] = testfed.Key("stranger")
+	proof := c.brings("a", &fsm.Adoption{Document: []byte(`{"version":2}`)})
+	document := c.Document.Canonical()
+
+	parsing := testing.AllocsPerRun(1, func() { _, _ = federation.Parse(document) })
+	refusing := testing.AllocsPerRun(1, func() { r.refusedAs(fsm.ReasonChildAdoption, withoutEntry, proof) })
+	if refusing >= parsing {
+		t.Errorf("the refusal took %.0f allocations, want fewer than the %.0f of parsing", refusing, parsing)
+	}
+}
