@@ -242,3 +242,34 @@ func TestIDOfAMemorysCall(t *testing.T) {
 		t.Errorf("the id is %s, want %s", s.Call(), want)
 	}
 }
+
+func TestTheQuotaCountsWhatVotersStoreForAText(t *testing.T) {
+	r := newRig(t, testfed.New(1, 1))
+	alice := r.registered("alice")
+	text := detached.Text{Text: strings.Repeat("😀", memory.TextMax/4)}
+	digest, _ := text.Digest()
+	used := func() int64 {
+		conduct, err := r.view().Conduct("alice")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return conduct.Quotas.Day.Bytes
+	}
+
+	for action, c := range map[string]struct {
+		data   map[string]any
+		stored int64
+	}{
+		"session.open": {inMarket("session", "s", "reason", digest.Members()), int64(len(text.Text))},
+		"memory.store": {inMarket("scope", "person", "text", digest.Members()), memory.StoredBytes(digest)},
+	} {
+		before := used()
+		proof := alice.Sign(action, c.data, "")
+		r.want(pci.Success, proof)
+
+		want := int64(len(proof.Canonical())) + detached.RecordBytes + c.stored
+		if got := used() - before; got < want {
+			t.Errorf("%s counts %d bytes, want at least %d", action, got, want)
+		}
+	}
+}

@@ -5,7 +5,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
 )
 
 // The ledger is never truncated, so the constitution limits how much each agent may add to it. A quota limits the number of
@@ -66,7 +68,7 @@ func (m *Machine) countUsage(j *judgement) error {
 	}
 	if j.env.Payload.Data.Contains(`"sha256":`) { // a search for digests is slow, and most proofs have none
 		for _, d := range detached.In(j.env.Payload.Data) {
-			size += d.Length
+			size += j.storedBytes(d)
 		}
 	}
 	if j.sender.agent.SelfRegistered {
@@ -79,6 +81,15 @@ func (m *Machine) countUsage(j *judgement) error {
 		return m.chargeChild(j, size)
 	}
 	return nil
+}
+
+// storedBytes returns the most that a voter stores for a text of the proof. The state machine never sees the text.
+func (j *judgement) storedBytes(text detached.Digest) int64 {
+	header := int64(detached.RecordBytes + len(j.out.Session) + len(j.env.Sender.AgentID))
+	if j.act.name == ActionMemoryStore && j.out.Code == pci.Success {
+		return header + memory.StoredBytes(text)
+	}
+	return header + text.BytesMax()
 }
 
 // quotaOf returns the usage that counts for an agent. shared is true if all self-registered agents share it.

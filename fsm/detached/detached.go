@@ -13,6 +13,7 @@ import (
 	"encoding/hex"
 	"math"
 	"slices"
+	"unicode/utf8"
 
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/pci"
@@ -22,6 +23,7 @@ import (
 const (
 	SaltBytes          = 32
 	TextBytesMax       = 64 << 10
+	RecordBytes        = 84        // that a voter stores with a text, besides the names of its session and agent
 	TextsMax           = 16        // beside one envelope
 	SubmissionBytesMax = 256 << 10 // an envelope with its texts, as it travels
 	submissionDepthMax = pci.DepthMax + 1
@@ -77,6 +79,9 @@ func In(data pci.Value) []Digest {
 	}
 	return found
 }
+
+// BytesMax returns the most bytes that the text can have.
+func (d Digest) BytesMax() int64 { return min(d.Length*utf8.UTFMax, TextBytesMax) }
 
 // String returns "sha256:" and the hexadecimal digits. Where the state holds a text, it holds this instead.
 func (d Digest) String() string { return "sha256:" + hex.EncodeToString(d.SHA256[:]) }

@@ -30,11 +30,28 @@ const (
 
 // Limits of a memory.
 const (
-	TextMax      = 4096 // code points, because a digest does not count bytes
+	TextMax      = 4096 // bytes; the state machine checks code points, and the leader calls [CheckTexts]
 	NameBytesMax = 128  // of a project or a team
 	SourcesMax   = 16
 	VersionsMax  = 64 // a memory and those that it replaced; this bounds the work of forgetting them
 )
+
+// storedPerByte is what a voter stores at most for a byte of a memory: the text, a copy, its terms and their index.
+const storedPerByte = 16
+
+// StoredBytes returns what the text of a memory counts against its author's quota.
+func StoredBytes(text detached.Digest) int64 { return storedPerByte * min(text.BytesMax(), TextMax) }
+
+// CheckTexts refuses a text beside memory.store that has too many bytes. The error is a [*pci.Reject].
+func CheckTexts(texts []detached.Text) error {
+	for _, beside := range texts {
+		if len(beside.Text) > TextMax {
+			return pci.Rejectf(pci.RejectSchema,
+				"the text has %d bytes, and a memory has at most %d: shorten it, or store several", len(beside.Text), TextMax)
+		}
+	}
+	return nil
+}
 
 // IsTeam reports whether a scope is a team's.
 func IsTeam(scope string) bool { return strings.HasPrefix(scope, TeamPrefix) }

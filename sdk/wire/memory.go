@@ -5,7 +5,7 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 )
 
-// MemoryBytesMax is the longest text of a memory that clients send.
+// MemoryBytesMax is the longest text of a memory.
 const MemoryBytesMax = memory.TextMax
 
 // MemoriesDefault is the limit of a search that has none.

@@ -322,3 +322,24 @@ func TestUnsentCallsThatAreGone(t *testing.T) {
 		t.Errorf("%d calls of an empty index are to be sent, %v", n, err)
 	}
 }
+
+func TestACommandDoesNotGrowInTheIndex(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "x.db")
+	x := open(t, path)
+	command := strings.Repeat("<&>", 1<<18)
+
+	err := x.Write(t.Context(), func(w *activity.Writer) error {
+		return w.Add(noon, &activity.Row{Call: client.Call{Command: command}})
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	log, err := os.Stat(path + "-wal")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if log.Size()/int64(len(command)) != 1 {
+		t.Errorf("a command of %d bytes wrote %d, want less than twice as many", len(command), log.Size())
+	}
+}

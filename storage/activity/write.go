@@ -11,6 +11,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
@@ -266,10 +267,14 @@ func (w *Writer) save(r *Row) error {
 	if r.Decision != wire.CallWaiting && !r.Granted {
 		r.Awaits = ""
 	}
-	text, err := json.Marshal(r)
-	w.err = cmp.Or(w.err, err)
+
+	var text strings.Builder
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false) // a "<" would take six bytes, and the agent's quota counts one
+	w.err = cmp.Or(w.err, encoder.Encode(r))
+
 	w.exec(`INSERT OR REPLACE INTO calls VALUES (?, ?, ?, ?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?)`,
-		r.Ran, r.Number, r.AgentID, r.Decision, string(text), r.Entry, r.Record, r.Line, short(r.Head), short(r.Awaits))
+		r.Ran, r.Number, r.AgentID, r.Decision, text.String(), r.Entry, r.Record, r.Line, short(r.Head), short(r.Awaits))
 	w.count(r, 1)
 	return w.err
 }

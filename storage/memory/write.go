@@ -76,11 +76,25 @@ func (tx *Tx) Add(m Memory) error {
 	return tx.replace(m.ID)
 }
 
+// termBytesPerByte limits the terms of a memory, so that its author's quota bounds the index. Chinese needs 11 bytes for
+// a character of 3. Only ligatures need more: U+FDFA alone stands for four words.
+const termBytesPerByte = 4
+
+// terms returns the terms by which a memory is found, as far as they fit the limit.
 func (m *Memory) terms() string {
 	if m.Text == "" {
 		return ""
 	}
-	return strings.Join(split(m.Author+" "+m.Owner+" "+time.UnixMilli(m.Time).UTC().Format("2 January 2006 ")+m.Text, true), " ")
+
+	source := m.Author + " " + m.Owner + " " + time.UnixMilli(m.Time).UTC().Format("2 January 2006 ") + m.Text
+	terms := strings.Join(split(source, true), " ")
+
+	bytesMax := termBytesPerByte * len(source)
+	if len(terms) <= bytesMax {
+		return terms
+	}
+	lastSpace := strings.LastIndexByte(terms[:bytesMax+1], ' ')
+	return terms[:max(lastSpace, 0)]
 }
 
 func (tx *Tx) addText(place int64, text, terms string) error {
