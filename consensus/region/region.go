@@ -27,6 +27,7 @@ type Region struct {
 	replica   *replica
 	texts     *textstore.Store // opened by Start
 	erasing   atomic.Int64     // texts erased by this ledger entry and later ones may still be on the disk; 0: none
+	textLocks textLocks
 	gate      gate
 	diskSpace *diskMonitor
 	progress  voterProgress

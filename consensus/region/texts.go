@@ -1,27 +1,21 @@
 package region
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/pci"
 )
 
 // Texts beside proofs are replicated in their own Raft entry after the proofs are committed. So only texts of proofs
 // with a ledger entry use disk space, and the state machine never gets a text.
-
-const textsBytesMax = 1 << 20 // after which another Raft entry begins
 
 type textLog struct {
 	textstore.Log
@@ -35,46 +29,6 @@ func (l *textLog) WritesFirst() bool {
 }
 
 func (l *textLog) Close() error { return errors.Join(l.backing.Close(), l.Texts.Close()) }
-
-// KeepTexts stores the texts of committed proofs on the disks of a majority. receipts has the receipts of the proofs.
-// Texts of proofs without a ledger entry are left out. So are those of refused memories, which no agent could forget.
-// It only works on the leader, and returns the same errors as Propose.
-func (r *Region) KeepTexts(ctx context.Context, receipts []fsm.Receipt, texts [][]detached.Text) error {
-	var block []byte
-	for i := range receipts {
-		rec := &receipts[i]
-		if !rec.HasEntry || len(texts[i]) == 0 || rec.Action == fsm.ActionMemoryStore && rec.Code != pci.Success {
-			continue
-		}
-		var there []detached.Text // stored by an earlier attempt
-		if rec.Repeated {
-			var err error
-			if there, err = r.texts.Of(rec.Index); err != nil {
-				return UnknownOutcome(err)
-			}
-		}
-		for _, text := range texts[i] {
-			if !slices.Contains(there, text) {
-				block = textstore.AppendRecord(block, &textstore.Record{Entry: rec.Index, Session: rec.Session, Agent: rec.AgentID, Text: text})
-			}
-		}
-		if len(block) > textsBytesMax {
-			if err := r.commitTexts(ctx, block); err != nil {
-				return err
-			}
-			block = nil
-		}
-	}
-	if len(block) == 0 {
-		return nil
-	}
-	return r.commitTexts(ctx, block)
-}
-
-func (r *Region) commitTexts(ctx context.Context, block []byte) error {
-	_, err := r.commitContext(ctx, raft.Log{Data: fsm.EncodeProofs(0, nil), Extensions: block})
-	return err
-}
 
 // TextsFrom returns texts beside many ledger entries, as [textstore.Store.From] does. It returns ErrClosed before Raft runs.
 func (r *Region) TextsFrom(first, last, bytesMax int64) ([]textstore.Record, int64, error) {
@@ -112,7 +66,12 @@ func (r *Region) onStateOpened(state StateMachine) error {
 
 func (r *Region) noteErasures(receipts []fsm.Receipt) {
 	for i := range receipts {
-		if rec := &receipts[i]; rec.Code == pci.Success && (rec.Action == fsm.ActionTextErase || rec.Action == fsm.ActionMemoryForget && rec.Record != "") {
+		rec := &receipts[i]
+		forgets := rec.Action == fsm.ActionMemoryForget && rec.Record != ""
+		erases := rec.Action == fsm.ActionTextErase || forgets
+
+		// Anybody can repeat a proof, and an erasure may read every file.
+		if erases && rec.Accepted() && !rec.Repeated {
 			r.eraseFrom(rec.Index)
 			periodic.Wake(r.maintainCh)
 		}

@@ -121,22 +121,12 @@ func Inspect(erasures []fsm.Erasure) func(path string) ([]Found, error) {
 
 // Add appends the records of a block, except those that the store already has and those that were erased.
 func (s *Store) Add(b []byte) error {
-	type key struct {
-		entry int64
-		sum   [sha256.Size]byte
-	}
-	here := map[key]bool{}
-	first, last := rangeOf(b)
-	if err := s.around(first, last, func(f *frame) { here[key{f.entry, f.sum}] = f.there() }); err != nil {
+	missing, err := s.Missing(b)
+	if err != nil {
 		return err
 	}
-	var missing []byte
-	frames(b, func(at int, f *frame) {
-		if !here[key{f.entry, f.sum}] && f.there() {
-			missing = append(missing, b[at:at+f.size]...)
-		}
-	})
-	_, err := s.Append(missing)
+
+	_, err = s.Append(missing)
 	return err
 }
 

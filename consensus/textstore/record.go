@@ -91,6 +91,14 @@ func frames(b []byte, visit func(at int, f *frame)) {
 	}
 }
 
+// textKey identifies a text of an entry.
+type textKey struct {
+	entry int64
+	sum   [sha256.Size]byte
+}
+
+func (f *frame) key() textKey { return textKey{f.entry, f.sum} }
+
 // there reports whether the text is neither erased nor damaged.
 func (f *frame) there() bool { return sha256.Sum256(f.body) == f.sum }
 

@@ -21,7 +21,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/internal/durable"
 )
 
@@ -33,7 +32,8 @@ const (
 
 // Store stores texts in a directory. It is safe for concurrent use.
 type Store struct {
-	dir string
+	dir   string
+	index index
 
 	mu       sync.Mutex // guards the fields below
 	segments []*segment // by number; the last one may be open for appending
@@ -69,6 +69,9 @@ func parseName(name string) (s *segment, ok bool) {
 // Open opens the texts in a directory. The first append makes the directory if it does not exist.
 func Open(dir string) (*Store, error) {
 	s := &Store{dir: dir, erased: erasedBy(nil)}
+	s.index.spans = map[int64][]span{}
+	s.index.readTo = map[uint32]int64{}
+
 	files, err := readDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open the texts: %w", err)
@@ -241,50 +244,86 @@ func (s *Store) Read(p Place) ([]byte, error) {
 	return there, nil
 }
 
-// Of returns the texts that belong to an entry.
-func (s *Store) Of(entry int64) (texts []detached.Text, err error) {
-	err = s.around(entry, entry, func(f *frame) {
-		if f.entry == entry && f.there() {
-			texts = append(texts, f.text())
-		}
-	})
-	return texts, err
-}
-
 // From returns the texts of the entries from first to last, sorted by entry. After at least bytesMax bytes, it stops at the end of an
 // entry. next is the first entry that it has not returned.
 func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
-	err = s.around(first, last, func(f *frame) {
-		if f.entry >= first && f.entry <= last && f.there() {
-			records = append(records, Record{Entry: f.entry, Session: f.session, Agent: f.agent, Text: f.text()})
+	if err := s.indexEntries(first, last); err != nil {
+		return nil, 0, err
+	}
+
+	var bytes int64
+	for from := first; from <= last && bytes <= bytesMax; from = next {
+		next = min(from+groupEntries, last+1)
+		var places []Place
+		for entry := from; entry < next; entry++ {
+			places = append(places, s.index.placesOf(entry)...)
 		}
-	})
+
+		err := s.visitPlaces(places, func(f *frame) {
+			if f.entry >= from && f.entry < next && f.there() {
+				text := f.text()
+				records = append(records, Record{Entry: f.entry, Session: f.session, Agent: f.agent, Text: text})
+				bytes += int64(len(text.Text))
+			}
+		})
+		if err != nil {
+			return nil, 0, err
+		}
+	}
+
 	slices.SortStableFunc(records, func(a, b Record) int { return cmp.Compare(a.Entry, b.Entry) })
 	for i := range records {
 		if bytesMax <= 0 && records[i].Entry != records[i-1].Entry {
-			return records[:i], records[i].Entry, err
+			return records[:i], records[i].Entry, nil
 		}
 		bytesMax -= int64(len(records[i].Text.Text))
 	}
-	return records, last + 1, err
+	return records, max(next, first), nil
 }
 
-// around visits the records in all segments that may have entries from first to last.
-func (s *Store) around(first, last int64, visit func(f *frame)) error {
-	for _, one := range s.list() {
-		if one.last < first || one.first > last {
-			continue
-		}
-		if err := s.with(one.number, func(f *os.File, size int64) error {
-			b := make([]byte, size)
-			_, err := io.ReadFull(io.NewSectionReader(f, 0, size), b)
-			frames(b, func(_ int, f *frame) { visit(f) })
-			return err
-		}); err != nil {
-			return fmt.Errorf("read texts: %w", err)
-		}
+// Missing returns the records of a block that the store lacks, each once. It leaves out erased and damaged ones.
+func (s *Store) Missing(block []byte) ([]byte, error) {
+	if err := s.indexEntries(rangeOf(block)); err != nil {
+		return nil, err
 	}
-	return nil
+
+	s.mu.Lock()
+	erased := s.erased
+	s.mu.Unlock()
+
+	wanted := map[textKey]bool{}
+	var places []Place
+	frames(block, func(_ int, f *frame) {
+		if wanted[f.key()] || erased.has(f) {
+			return
+		}
+		wanted[f.key()] = true
+
+		// A long span is one record. A short text must not make the store read the long ones of its entry.
+		for _, place := range s.index.placesOf(f.entry) {
+			if place.Length <= spanBytesMax || int(place.Length) == f.size {
+				places = append(places, place)
+			}
+		}
+	})
+
+	err := s.visitPlaces(places, func(f *frame) {
+		if wanted[f.key()] && f.there() {
+			delete(wanted, f.key())
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	var missing []byte
+	frames(block, func(at int, f *frame) {
+		if wanted[f.key()] && f.there() {
+			missing = append(missing, block[at:at+f.size]...)
+			delete(wanted, f.key())
+		}
+	})
+	return missing, nil
 }
 
 func (s *Store) list() []segment {

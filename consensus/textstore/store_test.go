@@ -47,13 +47,13 @@ func add(t testing.TB, s *textstore.Store, records ...*textstore.Record) textsto
 // want checks the texts of an entry.
 func want(t testing.TB, s *textstore.Store, entry int64, texts ...string) {
 	t.Helper()
-	got, err := s.Of(entry)
+	got, _, err := s.From(entry, entry, math.MaxInt64)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var found []string
 	for _, text := range got {
-		found = append(found, text.Text)
+		found = append(found, text.Text.Text)
 	}
 	if fmt.Sprint(found) != fmt.Sprint(texts) {
 		t.Errorf("entry %d has the texts %q, want %q", entry, found, texts)

@@ -20,7 +20,7 @@ type batch struct {
 	source Texts
 
 	from, to int64              // the entries whose texts are in texts
-	texts    map[textKey]string // reading one text costs as much as reading its neighbours too
+	texts    map[textKey]string // of those entries
 }
 
 type textKey struct {
@@ -33,7 +33,7 @@ func (b *batch) apply(from, to int64) error {
 	late, err := b.tx.Missing(b.arrived)
 	for i := 0; err == nil && i < len(late); i++ {
 		var text string
-		if _, text, err = b.record(late[i].ID, late[i].Index); text != "" {
+		if _, text, err = b.record(late[i].ID, late[i].Index, 1); text != "" {
 			delete(b.awaited, late[i].ID)
 			err = b.tx.Fill(late[i], text)
 		}
@@ -44,14 +44,15 @@ func (b *batch) apply(from, to int64) error {
 	return err
 }
 
-// record returns the state's record of a memory, and its text, or "" if this voter does not have it.
-func (b *batch) record(id string, index int64) (*fsm.Memory, string, error) {
+// record returns the state's record of a memory, and its text, or "" if this voter does not have it. It reads the
+// texts of count entries at once. For a late text, count is 1: otherwise each would make a voter read old texts again.
+func (b *batch) record(id string, index, count int64) (*fsm.Memory, string, error) {
 	rec, err := b.view.Memory(id)
 	if err != nil || rec.Forgotten != 0 {
 		return rec, "", err
 	}
 	if index < b.from || index >= b.to {
-		b.from, b.to, b.texts = index, index+entriesAtATime, map[textKey]string{}
+		b.from, b.to, b.texts = index, index+count, map[textKey]string{}
 		records, _, err := b.source.TextsFrom(b.from, b.to-1, math.MaxInt64)
 		if err != nil {
 			return nil, "", err
@@ -89,7 +90,7 @@ func (b *batch) entry(index int64) error {
 
 func (b *batch) add(e *fsm.Entry, m memory.Memory) error {
 	m.ID, m.Index, m.Time = fmt.Sprintf("%x", e.Envelope.Digest()), e.Index, e.ClockMillis()
-	rec, text, err := b.record(m.ID, m.Index)
+	rec, text, err := b.record(m.ID, m.Index, entriesAtATime)
 	if err != nil {
 		return err
 	}
