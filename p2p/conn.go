@@ -72,11 +72,13 @@ func (c *Conn) Done() <-chan struct{} { return c.open.Done() }
 func (c *Conn) LocalAddr() net.Addr { return peerAddr(c.Conn().LocalPeer()) }
 
 // RemoteAddr implements [net.Conn]. It returns the peer's IP address, because servers use it to tell clients apart.
-func (c *Conn) RemoteAddr() net.Addr {
-	if ip, err := manet.ToIP(c.Conn().RemoteMultiaddr()); err == nil {
+func (c *Conn) RemoteAddr() net.Addr { return remoteAddr(c.Conn()) }
+
+func remoteAddr(c network.Conn) net.Addr {
+	if ip, err := manet.ToIP(c.RemoteMultiaddr()); err == nil {
 		return &net.TCPAddr{IP: ip}
 	}
-	return peerAddr(c.Conn().RemotePeer())
+	return peerAddr(c.RemotePeer())
 }
 
 // RemoteKey returns the Ed25519 public key with which the peer has connected, or nil if it has another kind of key.

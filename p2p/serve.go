@@ -19,6 +19,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/remote"
 )
 
 // Limits configures a [Server]. A field that is zero takes the default in its comment.
@@ -80,6 +81,7 @@ type Server struct {
 	streams   map[network.Stream]context.CancelFunc
 	perPeer   map[peer.ID]int           // open streams
 	perRegion map[string]int            // open streams
+	clientsAt map[string]int            // open streams of clients, by address
 	rates     map[peer.ID]*rate.Limiter // recheck removes full ones
 	strangers *rate.Limiter
 	rechecks  periodic.Task // idle while there is nothing to check: most nodes serve most protocols rarely
@@ -98,6 +100,7 @@ func newServer(h host.Host, a *Access, proto protocol.ID, lim Limits) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &Server{host: h, access: a, proto: proto, limits: lim, logger: a.cfg.Logger.With("protocol", proto), ctx: ctx, cancel: cancel,
 		streams: make(map[network.Stream]context.CancelFunc), perPeer: make(map[peer.ID]int), perRegion: make(map[string]int), rates: make(map[peer.ID]*rate.Limiter),
+		clientsAt: make(map[string]int),
 		strangers: rate.NewLimiter(rate.Limit(lim.StrangerPerSec), lim.StrangerBurst)}
 }
 
@@ -202,11 +205,18 @@ func (srv *Server) awaitAdmission(from peer.ID) {
 func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, done func(), ok bool) {
 	place := srv.access.Place(from)
 	role, stranger := place.Role, place.Role == Stranger
+	address := remote.Name(remoteAddr(s.Conn()))
+	remoteClient := role == Client && address != ""
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	region := srv.chargedRegion(place)
 	free := srv.capacity(role) - len(srv.streams)
 	if srv.closed || free <= 0 || srv.perPeer[from] >= srv.limits.PerPeerMax {
+		return nil, nil, false
+	}
+	// A client may have many keys, so its address must leave room too. The share is large, because all laptops of an
+	// office may have one address.
+	if remoteClient && srv.clientsAt[address] >= max(1, srv.capacity(Client)*3/4) {
 		return nil, nil, false
 	}
 	if srv.limits.PerRegionMax > 0 && srv.perRegion[region] >= srv.limits.PerRegionMax {
@@ -223,10 +233,13 @@ func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, d
 	srv.streams[s] = cancel
 	srv.perPeer[from]++
 	srv.perRegion[region]++
+	if remoteClient {
+		srv.clientsAt[address]++
+	}
 	srv.wg.Add(1)
 	srv.rechecks.Start(srv.limits.RecheckEvery, srv.recheck) // only the first call has an effect
 	srv.rechecks.RunWithin(srv.limits.RecheckEvery)
-	return ctx, func() {
+	return context.WithValue(ctx, addressKey{}, address), func() {
 		cancel()
 		srv.mu.Lock()
 		delete(srv.streams, s)
@@ -236,9 +249,23 @@ func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, d
 		if srv.perRegion[region]--; srv.perRegion[region] <= 0 {
 			delete(srv.perRegion, region)
 		}
+		if remoteClient {
+			srv.clientsAt[address]--
+			if srv.clientsAt[address] == 0 {
+				delete(srv.clientsAt, address)
+			}
+		}
 		srv.mu.Unlock()
 		srv.wg.Done()
 	}, true
+}
+
+type addressKey struct{}
+
+// CallerAddress returns the [remote.Name] of the peer whose stream a handler serves.
+func CallerAddress(ctx context.Context) string {
+	address, _ := ctx.Value(addressKey{}).(string)
+	return address
 }
 
 // chargedRegion returns the region whose limit a peer's stream counts against: of the regions that claim the peer, the one with the fewest

@@ -176,12 +176,16 @@ func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for i, p := range batch {
+		if err == nil {
+			q.chargeOutcome(p, &Decided{Receipt: result.Receipts[i]})
+			q.throttle.learn(p.of.envelopes[p.at], &result.Receipts[i])
+		}
+
 		if p.of.gone {
 			continue
 		}
 		if err == nil {
 			p.of.outcomes[p.at].Receipt = result.Receipts[i]
-			q.throttle.learn(p.of.envelopes[p.at], &result.Receipts[i])
 		}
 		p.of.settle(1, err)
 	}

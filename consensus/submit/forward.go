@@ -9,7 +9,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/pci"
 )
 
 const leaderWatchEvery = 100 * time.Millisecond
@@ -82,16 +81,13 @@ func (c *calls) next() (load []*submission, raw [][]byte) {
 func (s *submission) goesAlone() bool { return s.document != nil || s.credentials != nil }
 
 func (q *Queue) answered(load []*submission, outcomes []Decided, err error) {
-	now := time.Now()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, s := range load {
 		if err == nil {
 			s.outcomes, outcomes = outcomes[:len(s.raw):len(s.raw)], outcomes[len(s.raw):]
-			for _, o := range s.outcomes {
-				if o.Reject != nil && o.Reject.Code == pci.RejectSignature {
-					s.source.charge(1, now)
-				}
+			for i := range s.outcomes {
+				q.chargeOutcome(proof{s, i}, &s.outcomes[i])
 			}
 		}
 		s.err = err

@@ -182,9 +182,7 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 	defer q.release(s)
 	s.traced = q.tracesOf(ctx)
 	s.credentials, _ = ctx.Value(credentialsKey{}).(*Credentials)
-	outcomes, err := q.submitUntilDecided(ctx, s)
-	q.chargeWithoutEntry(s.source, outcomes)
-	return outcomes, err
+	return q.submitUntilDecided(ctx, s)
 }
 
 // submission is one attempt to get the proofs of one call of Submit decided. Queue.mu guards the fields below traced until done is closed. But
@@ -272,6 +270,9 @@ func (q *Queue) wait(ctx context.Context, s *submission, limit time.Duration) er
 	default:
 	}
 	s.gone = true
+	if ctx.Err() != nil {
+		q.chargeAbandoned(s)
+	}
 	if s.queued != nil {
 		*s.queued = slices.DeleteFunc(*s.queued, func(o *submission) bool { return o == s })
 	}

@@ -31,6 +31,10 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 	}
 	role := q.cfg.Access.Role(from)
 	name := sourceName{name: "peer " + from.String(), client: role != p2p.Member && role != p2p.Voter} // nodes forward what others signed
+	if address := p2p.CallerAddress(ctx); name.client && address != "" {
+		name.name = address // as over HTTP: neither a new key nor another transport brings a new allowance
+	}
+
 	outcomes, err := q.answerPermitted(ctx, from, role, name, request)
 	if err != nil {
 		return &submitResponse{Failure: q.failureOf(err)}, nil
@@ -66,7 +70,10 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 	default:
 		err = q.attempt(ctx, s, new(attempts))
 	}
-	return s.outcomes, err
+	if err != nil {
+		return nil, err
+	}
+	return s.outcomes, nil
 }
 
 func (q *Queue) held(s *source) int {

@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/pci"
 )
 
 // Limits of the proofs on their way through one node.
@@ -18,10 +16,8 @@ const (
 	inFlightBytesMax     = 128 << 20
 	sourceShare          = 4 // one source gets at most this part of the two limits above
 	sourcesMax           = 4096
-	badSignaturesBurst   = 256      // bad signatures, and other proofs without a ledger entry, that a client may send at once
-	badSignaturesPerSec  = 32       // and per second in the long run
-	repeatedCost         = 1.0 / 32 // what a repeated proof or a missed tip counts, in bad signatures; low, so that a client can repeat everything after a failure
-	falseAdoptionCost    = 64       // what a stranger's false adoption for a child counts: each replica parses the child's document and checks a signature
+	badSignaturesBurst   = 256 // bad signatures, and other proofs without a ledger entry, that a client may send at once
+	badSignaturesPerSec  = 32  // and per second in the long run
 	overloadedRetryAfter = time.Second
 )
 
@@ -66,28 +62,6 @@ func (s *source) owes(now time.Time) float64 {
 func (s *source) charge(bad float64, now time.Time) {
 	s.debt = s.owes(now) + bad
 	s.debtAt = now
-}
-
-// chargeWithoutEntry charges a source for proofs that used Raft's log but got no ledger entry. Otherwise a stranger could send them without limit. It
-// does not charge for an agent's exhausted quota: throttle limits that agent by its key, and others may share its address.
-func (q *Queue) chargeWithoutEntry(s *source, outcomes []Decided) {
-	cost := 0.0
-	for i := range outcomes {
-		switch r := &outcomes[i].Receipt; {
-		case outcomes[i].Reject != nil: // charged when it was verified
-		case r.Repeated, r.MissedTip(): // one refused or lost step makes the rest of its chain miss the tip
-			cost += repeatedCost
-		case !r.HasEntry && r.Reason == fsm.ReasonChildAdoption:
-			cost += falseAdoptionCost
-		case !r.HasEntry && (r.Code != pci.RejectRateLimited || r.Reason == fsm.ReasonSharedQuota):
-			cost++
-		}
-	}
-	if cost > 0 {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		s.charge(cost, time.Now())
-	}
 }
 
 // source returns the source with a name. If the table is full, new names share the source without a name. The caller must hold mu.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -66,6 +68,25 @@ func TestTextsThatAreNotStored(t *testing.T) {
 		_, err := c.queues[0].Submit(t.Context(), [][]byte{c.withText(t, detached.Text{Text: "a good reason"})})
 		if !errors.Is(err, region.ErrUnknownOutcome) || errors.Is(err, region.ErrNotCommitted) {
 			t.Errorf("%v, want an unknown outcome", err)
+		}
+	})
+}
+
+func TestAMemoryIsLimitedInBytes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCast(t, 1, 0, nil)
+		c.lead(0)
+		longest := strings.Repeat("é", memory.TextMax/2)
+
+		for words, wantRefused := range map[string]bool{longest: false, longest + "x": true} {
+			text := detached.Text{Text: words}
+			digest, _ := text.Digest()
+			proof := c.agent.Sign(memory.ActionStore, map[string]any{"text": digest.Members()}, "")
+
+			got, err := c.queues[0].Submit(t.Context(), [][]byte{detached.Join(proof.Canonical(), []detached.Text{text})})
+			if err != nil || (got[0].Reject != nil) != wantRefused {
+				t.Errorf("a memory of %d bytes got %+v, %v; want a refusal: %t", len(words), got, err, wantRefused)
+			}
 		}
 	})
 }

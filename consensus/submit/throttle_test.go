@@ -84,7 +84,7 @@ func TestProofsWithoutAnEntryAreBounded(t *testing.T) {
 					continue
 				}
 				passed++
-				q.chargeWithoutEntry(s.source, []Decided{{Receipt: c.receipt}})
+				q.chargeOutcome(proof{s, 0}, &Decided{Receipt: c.receipt})
 				q.release(s)
 			}
 			if passed != c.want {

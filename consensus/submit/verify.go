@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -156,6 +157,9 @@ func (q *Queue) verifyProofs(batch []proof) {
 	decoded := make([]proof, 0, len(batch))
 	for _, p := range batch {
 		e, texts, err := detached.Open(p.of.raw[p.at])
+		if err == nil && e.Payload.Action == memory.ActionStore {
+			err = memory.CheckTexts(texts)
+		}
 		if err != nil {
 			p.of.outcomes[p.at].Reject = rejectOf(err)
 			continue
@@ -196,16 +200,17 @@ func rejectOf(err error) *pci.Reject {
 	return &pci.Reject{Code: pci.RejectInternalError, Detail: "the proof could not be checked; send it again"}
 }
 
-// finishVerifying charges the sources of a verified batch for bad signatures. It queues a submission for a Raft entry once all its proofs
-// are verified.
+// finishVerifying charges the sources of a verified batch for the proofs that end here. It queues a submission for a
+// Raft entry once all its proofs are verified.
 func (q *Queue) finishVerifying(batch []proof) {
-	now := time.Now()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, p := range batch {
 		s := p.of
+		if s.envelopes[p.at] == nil {
+			q.chargeOutcome(p, &s.outcomes[p.at])
+		}
 		if r := s.outcomes[p.at].Reject; r != nil && r.Code == pci.RejectSignature {
-			s.source.charge(1, now)
 			s.source.served += badCost
 		}
 		if s.left--; s.left == 0 && !s.gone {

@@ -105,7 +105,10 @@ func (in *Inviter) useToken(ctx context.Context, node federation.Key, proof []by
 		return p2p.Invitation{}, refuse("another node has used this token already; %s. If the token was stolen, the operator must also shut that node out: `bizra federation amend --retire-node %v`",
 			askOperator, p2p.PeerID(inv.Node))
 	}
-	decided, err := in.Node.Submit(submit.WithSource(ctx, env.Sender.AgentID), [][]byte{proof})
+
+	// The token pays for a refusal. The sender chooses the id in the proof, and could name another's address there.
+	source := "token " + federation.Key(env.Sender.PublicKey).String()
+	decided, err := in.Node.Submit(submit.WithSource(ctx, source), [][]byte{proof})
 	if err == nil {
 		err = in.Node.ReadCurrent(ctx, read)
 	}
