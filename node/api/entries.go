@@ -95,7 +95,7 @@ func (v view) entryQuery(a args) (wire.EntryQuery, error) {
 	return q, cmp.Or(err1, err2)
 }
 
-// reasonsMax is the number of rollbacks in a list whose reasons are looked up beside the ledger. Each lookup reads a file of some megabytes.
+// reasonsMax is the number of rollbacks in a list whose reasons are looked up beside the ledger. Each may have 64 KiB.
 const reasonsMax = 4
 
 func (s *Server) entries(r *http.Request, a args) (*reply, error) {
@@ -186,9 +186,11 @@ func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry 
 		if observation, ok := data.At("observation").Float64(); ok {
 			shown.Claims.Observation = &observation
 		}
-		shown.Claims.Tokens, _ = data.At("use", "tokens").Int64()
 		shown.Claims.TimeMillis, _ = data.At("use", "time_ms").Int64()
-		shown.Claims.SpentTokens, _ = data.At("spent", "tokens").Int64()
+		if v.maySeeSpending(r, shown.AgentID) {
+			shown.Claims.Tokens, _ = data.At("use", "tokens").Int64()
+			shown.Claims.SpentTokens, _ = data.At("spent", "tokens").Int64()
+		}
 		shown.Claims.TookMillis = activity.TookMillis(data)
 	}
 	if v.mayShow(r, e.Index) == nil {

@@ -137,7 +137,7 @@ func (s *Server) sessionRoutes() []route {
 		get("/v1/sessions/{id}/history", "List the steps of a session, oldest first", wire.History{}, s.history,
 			session, number(fromParam, "Number of the first step", numberMax), pageLimit(), consistency()).or(http.StatusNotFound).showing(),
 		get("/v1/sessions/{id}/trace", "Get a session's SNR, its belief and tokens over time, and the lanes of its graph", wire.Trace{}, s.trace,
-			session, number(beforeParam, "Index of the entry at which a page of the graph begins", numberMax)).or(http.StatusNotFound),
+			session, number(beforeParam, "Index of the entry at which a page of the graph begins", numberMax)).or(http.StatusNotFound).showing(),
 		get("/v1/sessions/{id}/bundle", "Get a bundle of a session's current state, to check it offline", form("bundle"), s.sessionBundle, waiting(session)...).
 			or(http.StatusNotFound, http.StatusConflict).showing(),
 		read(s, "/v1/agents", "List the registered agents, sorted by id", agents, after(), pageLimit()),

@@ -77,8 +77,28 @@ func (s *Server) trace(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
-		return s.cfg.Activity.Trace(ctx, a[idParam], before)
+
+		trace, err := s.cfg.Activity.Trace(ctx, a[idParam], before)
+		if err != nil {
+			return nil, err
+		}
+
+		// The sums include the steps of every agent that may take part in the session.
+		state, err := v.Session(a[idParam])
+		if err != nil || !v.maySeeSpending(r, append([]string{state.Opener}, state.Agents...)...) {
+			withholdTokens(trace)
+		}
+		return trace, nil
 	})
+}
+
+func withholdTokens(trace *wire.Trace) {
+	trace.TokensWithheld = true
+	trace.Before.Tokens = 0
+	trace.Total.Tokens = 0
+	for i := range trace.Curve {
+		trace.Curve[i].Tokens = 0
+	}
 }
 
 func agentOf(a *fsm.Agent) wire.Agent {

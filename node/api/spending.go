@@ -63,6 +63,26 @@ func (v view) visibleOwner(r *http.Request) (string, error) {
 	return "", who.refusal("Only readers and an owner's agents may see what it has spent. An agent proves its key with a token of `bizra token --key FILE`.")
 }
 
+// maySeeSpending reports whether the sender of a request may see what all of some agents have spent. Every route must
+// ask before it returns a number of tokens or a cost.
+func (v view) maySeeSpending(r *http.Request, agentIDs ...string) bool {
+	only, err := v.visibleOwner(r)
+	if err != nil {
+		return false
+	}
+	if only == "" {
+		return true
+	}
+
+	for _, id := range agentIDs {
+		agent, err := v.Agent(id)
+		if err != nil || agent.Payer() != only {
+			return false
+		}
+	}
+	return true
+}
+
 // spendingOfAgents returns the sums of the agents whose ids have a prefix, and of their owners. only is that of [view.visibleOwner].
 func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error) {
 	agents, err := v.Agents(prefix, fsm.PageMax)

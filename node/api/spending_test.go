@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -75,4 +76,57 @@ func spendingInWords(page *wire.Spending) string {
 		text.WriteString(" next")
 	}
 	return strings.TrimSpace(text.String())
+}
+
+func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
+	r := testregion.New(t, fed, "a")
+	operator := fed.Operator("a", r.Now)
+	alice := fed.Agent("alice", r.Now)
+	bob := fed.Agent("bob", r.Now)
+	r.Accept(operator.Register("a", alice))
+	r.Accept(operator.Register("a", bob))
+
+	// Alice spends in her own session, and in one that bob has opened.
+	spent := map[string]any{"tokens": 777_123_456, "cost": 777_123_456}
+	amount := regexp.MustCompile(`777\D?123\D?456`)
+	var ids []string
+	for session, opener := range map[string]*testfed.Sender{"alice": alice, "shared": bob} {
+		data := opening(session)
+		if opener == bob {
+			data["agents"] = []any{"alice"}
+		}
+		opened := r.Accept(opener.Sign("session.open", data, ""))
+		step := r.Accept(alice.Sign("session.transition", testfed.Transition(session, "active", "spent", spent), opened.Head))
+		ids = append(ids, session, hexOf(step.Digest), fmt.Sprint(step.Index))
+	}
+	certify(r)
+
+	cfg, secrets := withRoles(t)
+	cfg.Activity = indexOf(t, r)
+	s, _ := newServer(t, &fake{region: r}, cfg)
+	sees := func(who visitor, target string) bool {
+		return amount.MatchString(who.ask(s, http.MethodGet, target, "").Body.String())
+	}
+
+	allowed := map[string]visitor{"a reader": {token: secrets[access.Reader]}, "alice": {peer: alice.Key}}
+	for name, who := range allowed {
+		for _, target := range []string{"/v1/entries", "/v1/entries/" + ids[2], "/v1/sessions/alice/trace"} {
+			if !sees(who, target) {
+				t.Errorf("%s does not see the tokens at %s", name, target)
+			}
+		}
+	}
+
+	others := map[string]visitor{
+		"the role agent":  {token: secrets[access.Agent]},
+		"bob":             {token: tokenOfKey(bob.Key)},
+		"bob over libp2p": {peer: bob.Key},
+	}
+	for name, who := range others {
+		for _, target := range everyTarget(ids...) {
+			if sees(who, target) {
+				t.Errorf("%s sees what alice has spent at %s", name, target)
+			}
+		}
+	}
 }

@@ -86,7 +86,7 @@ type Entry struct {
 	Ancestor string   `json:"ancestor,omitempty"` // head to which a rollback went back
 }
 
-// Claims are the numbers in a proof that no gate can verify.
+// Claims are the numbers in a proof that no gate can verify. Only readers and the owner's agents get the tokens.
 type Claims struct {
 	SNR         float64  `json:"snr_score"`
 	Ihsan       float64  `json:"ihsan_score"`

@@ -14,6 +14,8 @@ type Trace struct {
 	// SNR is the session SNR: the share of Total.Calls that is not Total.Noise. It is nil without calls. It rests on what the agents
 	// report and limits nothing, unlike an agent's measured SNR.
 	SNR *float64 `json:"session_snr,omitempty"`
+	// TokensWithheld is true if the tokens are left out. Only readers and the agents of the session's owner get them.
+	TokensWithheld bool `json:"tokens_withheld,omitempty"`
 }
 
 // TracePoint is the belief and the tokens of a session after one of its entries.
