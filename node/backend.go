@@ -57,25 +57,17 @@ func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*wire.Re
 	return shown.Receipt, shown.Err
 }
 
-// sourceBitsV6 is the prefix length that identifies an IPv6 client, which may use any address of its network.
-const sourceBitsV6 = 64
-
 // withSource identifies a client by its address, so that only a client that sends bad signatures is rejected. Local
 // agents share an address and are not identified. It also passes on the client's credentials.
 func withSource(ctx context.Context) context.Context {
 	if c, ok := api.CredentialsOf(ctx); ok {
 		ctx = submit.WithCredentials(ctx, submit.Credentials(c))
 	}
-	addr, ok := api.ClientAddress(ctx)
-	if !ok || addr.IsLoopback() {
+	address := api.ClientAddress(ctx)
+	if address == "" {
 		return ctx
 	}
-	if addr.Is6() {
-		if p, err := addr.Prefix(sourceBitsV6); err == nil {
-			addr = p.Addr()
-		}
-	}
-	return submit.WithSource(ctx, addr.String())
+	return submit.WithSource(ctx, address)
 }
 
 func apiError(err error) error {

@@ -1,6 +1,9 @@
 // Package connlimit limits the open connections of an HTTP server. A new connection beyond the limit replaces the one that has been idle
-// for longest. So clients that connect without a request, or never finish one, cannot block others. A connection is never closed for
-// another while the server has marked it [Busy].
+// for longest. So clients that connect without a request, or never finish one, cannot block others. The server protects a
+// connection by marking it [Busy].
+//
+// A client can keep its connections busy by not reading. So the remote address with the most connections loses one
+// first, even a busy one, if it has more than a quarter of them or if none is idle.
 package connlimit
 
 import (
@@ -10,6 +13,8 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+
+	"github.com/bizra/bizra/internal/remote"
 )
 
 // Limit counts the connections of one server. That must serve [Limit.Listen], with [Limit.Note] as ConnState and [WithConn] as ConnContext.
@@ -18,7 +23,8 @@ type Limit struct {
 	evicted func()
 
 	mu     sync.Mutex
-	idle   []*conn // connections that may be closed, the longest idle first
+	idle   []*conn            // connections that may be closed, the longest idle first
+	from   map[string][]*conn // by remote address, the oldest first
 	count  int
 	ending bool          // close connections without a request
 	freed  chan struct{} // signals that a connection was closed or became idle; capacity 1
@@ -26,12 +32,13 @@ type Limit struct {
 
 // New returns a limit that calls evicted for each connection that it closes for another.
 func New(limit int, evicted func()) *Limit {
-	return &Limit{max: limit, evicted: evicted, freed: make(chan struct{}, 1)}
+	return &Limit{max: limit, evicted: evicted, from: map[string][]*conn{}, freed: make(chan struct{}, 1)}
 }
 
 type conn struct {
 	net.Conn
-	all *Limit
+	all     *Limit
+	address string // see [remote.Name]
 
 	asked bool // the client has begun to send a request, and does not have the whole answer; under all.mu
 	gone  bool // under all.mu
@@ -72,17 +79,22 @@ func (l *boundListener) Close() error {
 	return l.Listener.Close()
 }
 
-// take adds a connection. If necessary, it closes an idle one. It returns nil if there is none.
+// take adds a connection. If necessary, it closes another one. It returns nil if none may be closed.
 func (s *Limit) take(c net.Conn) *conn {
 	s.mu.Lock()
 	var evicted *conn
-	if s.count >= s.max && len(s.idle) > 0 {
-		evicted = s.idle[0]
+	if s.count >= s.max {
+		evicted = s.victim()
+	}
+	if evicted != nil {
 		s.forget(evicted)
 	}
 	var taken *conn
 	if s.count < s.max {
-		taken = &conn{Conn: c, all: s}
+		taken = &conn{Conn: c, all: s, address: remote.Name(c.RemoteAddr())}
+		if taken.address != "" {
+			s.from[taken.address] = append(s.from[taken.address], taken)
+		}
 		s.idle = append(s.idle, taken)
 		s.count++
 	}
@@ -94,6 +106,28 @@ func (s *Limit) take(c net.Conn) *conn {
 	return taken
 }
 
+// victim returns the connection to close for a new one, or nil. The caller must hold mu.
+func (s *Limit) victim() *conn {
+	var most []*conn // of one address
+	for _, conns := range s.from {
+		if len(conns) > len(most) {
+			most = conns
+		}
+	}
+
+	exceedsShare := len(most) > s.max/4
+	for _, c := range s.idle {
+		if !exceedsShare || c.address == most[0].address {
+			return c
+		}
+	}
+
+	if len(most) == 0 {
+		return nil
+	}
+	return most[0]
+}
+
 // forget removes a connection. The caller must hold mu.
 func (s *Limit) forget(c *conn) {
 	if c.gone {
@@ -102,6 +136,10 @@ func (s *Limit) forget(c *conn) {
 	c.gone = true
 	s.count--
 	s.idle = slices.DeleteFunc(s.idle, func(other *conn) bool { return other == c })
+	s.from[c.address] = slices.DeleteFunc(s.from[c.address], func(other *conn) bool { return other == c })
+	if len(s.from[c.address]) == 0 {
+		delete(s.from, c.address)
+	}
 	s.wake()
 }
 
@@ -131,12 +169,11 @@ func (c *conn) work(busy bool) {
 	s := c.all
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	at := slices.Index(s.idle, c)
-	switch {
-	case c.gone:
-	case busy && at >= 0:
+
+	if at := slices.Index(s.idle, c); at >= 0 {
 		s.idle = slices.Delete(s.idle, at, at+1)
-	case !busy && at < 0:
+	}
+	if !busy && !c.gone {
 		s.idle = append(s.idle, c)
 		s.wake()
 	}
@@ -200,12 +237,9 @@ func Busy(r *http.Request) {
 	}
 }
 
-// Receiving marks the connection as idle while the client sends the body, until done is called.
-func Receiving(r *http.Request) (done func()) {
-	c := connOf(r)
-	if c == nil {
-		return func() {}
+// Receiving marks a request's connection as idle from now on, because the server waits for more of the body.
+func Receiving(r *http.Request) {
+	if c := connOf(r); c != nil {
+		c.work(false)
 	}
-	c.work(false)
-	return func() { c.work(true) }
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"net/url"
 	"strings"
 	"testing"
@@ -148,11 +147,6 @@ func TestLimiter(t *testing.T) {
 			t.Errorf("after a pause, a request must wait %v", wait)
 		}
 	})
-	for address, want := range map[string]string{"192.0.2.7": "192.0.2.7", "2001:db8:1:2:3::4": "2001:db8:1:2::/64", "fe80::1%eth0": "fe80::/64"} {
-		if got := SenderAt(netip.MustParseAddr(address)); got != want {
-			t.Errorf("%s belongs to %s, want %s", address, got, want)
-		}
-	}
 }
 
 func TestRoleOfClaims(t *testing.T) {

@@ -1,7 +1,6 @@
 package access
 
 import (
-	"net/netip"
 	"sync"
 	"time"
 
@@ -11,7 +10,6 @@ import (
 const (
 	// limitedMax is the number of senders after which a [Limiter] drops the oldest ones. It stores at most twice as many.
 	limitedMax = 10_000
-	ipv6Site   = 64 // bits of an IPv6 address that identify one customer of a provider
 )
 
 // Limiter limits the requests of each sender.
@@ -48,14 +46,4 @@ func (l *Limiter) Take(sender string) (wait time.Duration) {
 		r.CancelAt(at)
 	}
 	return wait
-}
-
-// SenderAt returns the name under which [Limiter] counts an address: the address itself, or the /64 network of an IPv6 address.
-func SenderAt(a netip.Addr) string {
-	if a.Is6() {
-		if site, err := a.WithZone("").Prefix(ipv6Site); err == nil {
-			return site.String()
-		}
-	}
-	return a.String()
 }

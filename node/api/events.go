@@ -40,7 +40,7 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request, a args) error {
 	if err != nil || r.Method == http.MethodHead {
 		return err
 	}
-	release, err := s.streams.take()
+	release, err := s.streams.take(r.Context())
 	if err != nil {
 		return err
 	}

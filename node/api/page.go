@@ -75,7 +75,7 @@ func (s *Server) addLogin(mux *http.ServeMux) error {
 
 // streamPage serves the event stream of a page, and ends it when the server stops. The limit for event streams applies.
 func (s *Server) streamPage(w http.ResponseWriter, r *http.Request, pages http.Handler) error {
-	release, err := s.streams.take()
+	release, err := s.streams.take(r.Context())
 	if err != nil {
 		return err
 	}
@@ -119,6 +119,7 @@ func (t inside) RoundTrip(r *http.Request) (*http.Response, error) {
 	var ctx context.Context = withoutValues{r.Context()}
 	if t.asNode {
 		ctx = context.WithValue(context.WithValue(ctx, callerKey{}, nil), openKey{}, true)
+		ctx = context.WithValue(ctx, senderKey{}, nil) // all visitors share the answer
 	}
 	t.handler.ServeHTTP(a, r.Clone(ctx))
 	if err := r.Context().Err(); err != nil {
@@ -133,7 +134,7 @@ type withoutValues struct{ context.Context }
 
 func (c withoutValues) Value(key any) any {
 	switch key.(type) {
-	case callerKey, openKey:
+	case callerKey, openKey, senderKey:
 		return c.Context.Value(key)
 	}
 	return nil

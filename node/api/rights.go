@@ -142,11 +142,11 @@ func unauthorised(format string, args ...any) *failure {
 }
 
 func (s *Server) checkRate(r *http.Request) error {
-	from, ok := ClientAddress(r.Context())
-	if s.limiter == nil || !ok || from.IsLoopback() {
+	from := ClientAddress(r.Context())
+	if s.limiter == nil || from == "" {
 		return nil
 	}
-	return s.take("address " + access.SenderAt(from))
+	return s.take("address " + from)
 }
 
 // take counts a request of a sender.

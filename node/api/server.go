@@ -12,8 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node/access"
@@ -25,10 +23,10 @@ type Server struct {
 	backend  Backend
 	metrics  *metrics
 	http     *http.Server
-	requests chan struct{}       // one slot for each request that the backend handles
-	bodies   *semaphore.Weighted // bytes
-	bundles  *semaphore.Weighted // bytes
-	bundling chan struct{}       // one slot for each bundle that is being read
+	requests *sharedLimit  // one slot for each request that the backend handles
+	bodies   *sharedLimit  // bytes
+	bundles  *sharedLimit  // bytes
+	bundling chan struct{} // one slot for each bundle that is being read
 	readers  atomic.Pointer[[][32]byte]
 	conns    *connlimit.Limit
 	limiter  *access.Limiter // nil without a limit
@@ -54,8 +52,10 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("api: register metrics: %w", err)
 	}
-	s := &Server{cfg: cfg, backend: backend, metrics: m, requests: make(chan struct{}, cfg.RequestsMax), bodies: semaphore.NewWeighted(cfg.BodiesBytesMax),
-		bundles: semaphore.NewWeighted(cfg.BundlesBytesMax), bundling: make(chan struct{}, bundlesReadMax)}
+	s := &Server{cfg: cfg, backend: backend, metrics: m, bundling: make(chan struct{}, bundlesReadMax)}
+	s.requests = newSharedLimit(int64(cfg.RequestsMax), "requests", m.turned.WithLabelValues(turnedRequests))
+	s.bodies = newSharedLimit(cfg.BodiesBytesMax, "bytes of request bodies", m.turned.WithLabelValues(turnedBodies))
+	s.bundles = newSharedLimit(cfg.BundlesBytesMax, "bytes of entries", m.turned.WithLabelValues(turnedBundles))
 	s.waits, s.streams = newPlaces(m, turnedWaits, cfg.WaitsMax), newPlaces(m, turnedStreams, cfg.StreamsMax)
 	s.conns = connlimit.New(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections).Inc)
 	s.looking, s.stopping = make(chan struct{}, looksMax), make(chan struct{})

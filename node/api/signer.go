@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"strings"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/connlimit"
+	"github.com/bizra/bizra/internal/remote"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/pci"
 )
@@ -136,15 +136,11 @@ func StreamCheck(backend Backend, cfg Config) func(ctx context.Context, from str
 type addressKey struct{}
 
 func withAddress(ctx context.Context, c net.Conn) context.Context {
-	at, err := netip.ParseAddrPort(c.RemoteAddr().String())
-	if err != nil {
-		return ctx // for example a Unix socket
-	}
-	return context.WithValue(ctx, addressKey{}, at.Addr().Unmap())
+	return context.WithValue(ctx, addressKey{}, remote.Name(c.RemoteAddr()))
 }
 
-// ClientAddress returns the IP address that a request came from, if there is one. Behind a proxy, it is the proxy's.
-func ClientAddress(ctx context.Context) (addr netip.Addr, ok bool) {
-	addr, ok = ctx.Value(addressKey{}).(netip.Addr)
-	return addr, ok
+// ClientAddress returns the [remote.Name] of the address that a request came from. Behind a proxy, it is the proxy's.
+func ClientAddress(ctx context.Context) string {
+	address, _ := ctx.Value(addressKey{}).(string)
+	return address
 }

@@ -93,7 +93,12 @@ func (s *Server) readObject(r *http.Request, name string, limit int64) (body []b
 	return s.readBody(r, limit)
 }
 
-const firstReadBytes = 8 << 10
+const (
+	firstReadBytes = 8 << 10
+	// freeBodyBytes of each body do not count against [Config.BodiesBytesMax]; the limit on connections bounds them.
+	// They have room for any envelope, so no number of unfinished uploads keeps a single proof out.
+	freeBodyBytes = 64 << 10
+)
 
 // readBody reads a body of at most limit bytes. It reserves memory as the bytes arrive, so a client that announces a
 // large body and sends nothing uses none. The caller must call release.
@@ -101,8 +106,14 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 	if r.ContentLength > limit {
 		return nil, nil, tooLarge(limit)
 	}
-	var taken int64
-	give := func() { s.bodies.Release(taken) }
+
+	allowed := int64(freeBodyBytes)
+	var releases []func()
+	give := func() {
+		for _, release := range releases {
+			release()
+		}
+	}
 	defer func() {
 		if err != nil {
 			give()
@@ -111,24 +122,27 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 	for {
 		if len(body) == cap(body) {
 			grown := min(max(2*int64(cap(body)), firstReadBytes), limit+1)
-			if body == nil && r.ContentLength >= 0 {
+			if r.ContentLength >= int64(len(body)) {
 				grown = min(grown, r.ContentLength+1) // one more byte to detect the end
 			}
-			if !s.bodies.TryAcquire(grown - taken) {
-				s.metrics.turned.WithLabelValues(turnedBodies).Inc()
-				return nil, nil, busyf("This node has no memory for more request bodies at the moment. Send the same request again later, or to another node of the region.")
+			if grown > allowed {
+				release, err := s.bodies.take(r.Context(), grown-allowed)
+				if err != nil {
+					return nil, nil, err
+				}
+				releases = append(releases, release)
+				allowed = grown
 			}
-			taken = grown
 			body = append(make([]byte, 0, grown), body...)
 		}
-		received := connlimit.Receiving(r)
+		connlimit.Receiving(r)
 		n, err := r.Body.Read(body[len(body):cap(body)])
-		received()
 		body = body[:len(body)+n]
 		if int64(len(body)) > limit {
 			return nil, nil, tooLarge(limit)
 		}
 		if errors.Is(err, io.EOF) {
+			connlimit.Busy(r)
 			return body, give, nil
 		}
 		if err != nil {

@@ -134,12 +134,11 @@ func (s *Server) entryBundle(r *http.Request, t tlog.Tile, cache string) (*reply
 		if err != nil {
 			return nil, err
 		}
-		n := int64(len(rep.body))
-		if !s.bundles.TryAcquire(n) {
-			s.metrics.turned.WithLabelValues(turnedBundles).Inc()
-			return nil, busyf("This node is already sending as many entries as it can. Send the same request again later.")
+
+		rep.release, err = s.bundles.take(r.Context(), int64(len(rep.body)))
+		if err != nil {
+			return nil, err
 		}
-		rep.release = func() { s.bundles.Release(n) }
 		return rep, nil
 	})
 }

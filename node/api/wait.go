@@ -51,7 +51,7 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 		return nil, err
 	}
 	if w.finality != "" {
-		release, err := s.waits.take()
+		release, err := s.waits.take(r.Context())
 		if err != nil {
 			return nil, err
 		}
@@ -137,24 +137,27 @@ func (s *Server) pause(ctx context.Context, changed <-chan struct{}) {
 
 // places limits the number of concurrent requests of a kind.
 type places struct {
-	free   chan struct{}
-	taken  prometheus.Gauge
-	turned prometheus.Counter
-	what   string
+	limit *sharedLimit
+	taken prometheus.Gauge
 }
 
-func newPlaces(m *metrics, limit string, n int) places {
-	return places{free: make(chan struct{}, n), taken: m.waiting.WithLabelValues(limit), turned: m.turned.WithLabelValues(limit), what: limit}
-}
-
-// take reserves a place. It returns an error if there is none.
-func (p places) take() (release func(), err error) {
-	select {
-	case p.free <- struct{}{}:
-		p.taken.Inc()
-		return func() { p.taken.Dec(); <-p.free }, nil
-	default:
-		p.turned.Inc()
-		return nil, busyf("This node already serves %d %s, which is its limit. Send the same request again later, or to another node of the region.", cap(p.free), p.what)
+func newPlaces(m *metrics, what string, n int) places {
+	return places{
+		limit: newSharedLimit(int64(n), what, m.turned.WithLabelValues(what)),
+		taken: m.waiting.WithLabelValues(what),
 	}
+}
+
+// take reserves a place for the sender of a request. It returns an error if there is none.
+func (p places) take(ctx context.Context) (release func(), err error) {
+	free, err := p.limit.take(ctx, 1)
+	if err != nil {
+		return nil, err
+	}
+
+	p.taken.Inc()
+	return func() {
+		p.taken.Dec()
+		free()
+	}, nil
 }

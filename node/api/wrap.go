@@ -30,7 +30,12 @@ func (s *Server) wrap(rt *route) http.Handler {
 		id, began := requestID(r), time.Now()
 		w.Header().Set(wire.HeaderRequestID, id)
 		nothingToRead(w, r)
-		connlimit.Busy(r)
+		// A body may never arrive, and net/http waits for it even if no handler does. See [Server.readBody].
+		if r.ContentLength == 0 {
+			connlimit.Busy(r)
+		} else {
+			connlimit.Receiving(r)
+		}
 		sw := &statusWriter{ResponseWriter: w, status: http.StatusOK}
 		cause := s.respond(sw, r, id, rt)
 		s.record(r, id, rt.path, sw.status, time.Since(began), cause)
@@ -39,7 +44,7 @@ func (s *Server) wrap(rt *route) http.Handler {
 
 // respond writes the response. An error becomes a problem document, or leads a person to the login page.
 func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *route) (cause error) {
-	l, r := newLease(w, r)
+	l, r := newLease(w, s.withSender(r))
 	defer l.end()
 	r, a, err := s.admit(r, rt)
 	var rep *reply
@@ -159,13 +164,12 @@ func checkMethod(r *http.Request, method string) *failure {
 
 // work calls do in a request slot and within the request's time limit.
 func (s *Server) work(ctx context.Context, do func(ctx context.Context) (*reply, error)) (*reply, error) {
-	select {
-	case s.requests <- struct{}{}:
-		defer func() { <-s.requests }()
-	default:
-		s.metrics.turned.WithLabelValues(turnedRequests).Inc()
-		return nil, busyf("This node is already processing %d requests, which is its limit. Send the same request again later, or to another node of the region.", s.cfg.RequestsMax)
+	release, err := s.requests.take(ctx, 1)
+	if err != nil {
+		return nil, err
 	}
+	defer release()
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return do(ctx)

@@ -1,0 +1,185 @@
+package api_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/testfed"
+)
+
+type connAt struct {
+	net.Conn
+	ip string
+}
+
+func (c connAt) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip)} }
+
+// crowd has clients at any addresses.
+type crowd struct {
+	listener *pipeListener
+	conns    []net.Conn
+}
+
+// send sends a request on a new connection, and does not read the answer.
+func (c *crowd) send(ip, request string) net.Conn {
+	near, far := net.Pipe()
+	c.conns = append(c.conns, near)
+	c.listener.conns <- connAt{far, ip}
+
+	go func() { _, _ = io.WriteString(near, request) }()
+	synctest.Wait()
+	return near
+}
+
+// status returns the status of the answer to a request, or 0 if there is none within a second.
+func (c *crowd) status(ip, request string) int {
+	conn := c.send(ip, request)
+	defer synctest.Wait()
+	defer conn.Close()
+
+	_ = conn.SetReadDeadline(time.Now().Add(time.Second))
+	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return 0
+	}
+	return answer.StatusCode
+}
+
+func (c *crowd) leave() {
+	for _, conn := range c.conns {
+		_ = conn.Close()
+	}
+	<-time.After(time.Minute)
+}
+
+func getting(target string) string { return "GET " + target + " HTTP/1.1\r\nHost: x\r\n\r\n" }
+
+// posting returns a request whose body lacks some bytes.
+func posting(target, body string, lacking int) string {
+	return fmt.Sprintf("POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", target, len(body)+lacking, body)
+}
+
+func withKey(request string, key *pci.PrivateKey) string {
+	return strings.Replace(request, "\r\n", "\r\nAuthorization: "+bearer(key, time.Hour)+"\r\n", 1)
+}
+
+// stalling returns a backend that accepts all proofs, but never decides the proof "stall".
+func stalling() *fake {
+	return &fake{covers: 40, submit: func(ctx context.Context, raw [][]byte) ([]api.ProofResult, error) {
+		if string(raw[0]) == "stall" {
+			<-ctx.Done()
+		}
+		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
+	}}
+}
+
+func TestNoSenderUsesUpASharedLimit(t *testing.T) {
+	const places = 16 // each limit has room for this many of the requests below
+	large := (string(envelope(t, opening("s"))) + strings.Repeat(" ", 96<<10))[:96<<10]
+	tile := getting("/tile/entries/000.p/6")
+	open, _ := newServer(t, stalling(), api.Config{OpenEntries: true})
+	tileBytes := int64(call(open, http.MethodGet, "/tile/entries/000.p/6", "").Body.Len())
+
+	for name, c := range map[string]struct {
+		cfg         api.Config
+		hold, probe string
+	}{
+		"requests": {api.Config{RequestsMax: places}, posting("/v1/proofs", "stall", 0), getting("/v1/policy")},
+		"streams":  {api.Config{StreamsMax: places}, getting("/v1/events"), getting("/v1/events")},
+		"bundles":  {api.Config{BundlesBytesMax: places * tileBytes, OpenEntries: true}, tile, tile},
+		"bodies": {
+			api.Config{BodiesBytesMax: places * 33 << 10},
+			posting("/v1/proofs", large, 1),
+			posting("/v1/proofs", large, 0),
+		},
+		"waits": {
+			api.Config{WaitsMax: places},
+			getting("/v1/proofs/" + strings.Repeat("0", 64) + "?wait=committed"),
+			getting("/v1/proofs/" + knownDigest + "?wait=committed"),
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.cfg.Origin = readers().Origin
+			c.cfg.Readers = readers().Readers
+
+			inBubble(t, stalling(), c.cfg, func(t *testing.T, l *pipeListener, _ *api.Server) {
+				clients := &crowd{listener: l}
+				expect := func(who, ip, request string, want int) {
+					t.Helper()
+					if got := clients.status(ip, request); got != want {
+						t.Errorf("%s gets the status %d, want %d", who, got, want)
+					}
+				}
+
+				for i := range places / 4 {
+					expect("a site within its share", "2001:db8::1", c.probe, http.StatusOK)
+					clients.send(fmt.Sprint("2001:db8::", i), c.hold)
+				}
+				expect("a site that holds a quarter", "2001:db8::1", c.probe, http.StatusServiceUnavailable)
+				expect("another address", "192.0.2.1", c.probe, http.StatusOK)
+
+				for i := range places {
+					clients.send(fmt.Sprint("198.51.100.", i), c.hold)
+				}
+				expect("an unknown key", "192.0.2.1", withKey(c.probe, testfed.Key("new")), http.StatusServiceUnavailable)
+				expect("a reader", "2001:db8::1", withKey(c.probe, reader()), http.StatusOK)
+				expect("an agent", "2001:db8::1", withKey(c.probe, testfed.Key("agent-alice")), http.StatusOK)
+
+				clients.leave()
+				expect("the site afterwards", "2001:db8::1", c.probe, http.StatusOK)
+			})
+		})
+	}
+}
+
+func TestUnfinishedRequestsKeepNoProofOut(t *testing.T) {
+	const connections = 8
+	for name, c := range map[string]struct{ ip, request string }{
+		"uploads through a local proxy": {"127.0.0.1", posting("/v1/proofs", strings.Repeat(" ", 9<<10), 200<<10)},
+		"uploads that were refused":     {"127.0.0.1", posting("/v1/proofs", strings.Repeat(" ", 65<<10), 9<<10)},
+		"bodies that no handler reads":  {"127.0.0.1", posting("/healthz", "", 1)},
+		"answers that are not read":     {"192.0.2.1", getting("/openapi.json")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := api.Config{ConnectionsMax: connections, BodiesBytesMax: 1}
+			inBubble(t, stalling(), cfg, func(t *testing.T, l *pipeListener, _ *api.Server) {
+				clients := &crowd{listener: l}
+				defer clients.leave()
+				for range connections {
+					clients.send(c.ip, c.request)
+				}
+
+				largest := posting("/v1/proofs", strings.Repeat("x", pci.EnvelopeBytesMax), 0)
+				if got := clients.status("127.0.0.1", largest); got != http.StatusOK {
+					t.Errorf("a proof gets the status %d, want 200", got)
+				}
+			})
+		})
+	}
+}
+
+func TestAFloodOfConnectionsReplacesItsOwn(t *testing.T) {
+	inBubble(t, stalling(), api.Config{ConnectionsMax: 8}, func(t *testing.T, l *pipeListener, _ *api.Server) {
+		clients := &crowd{listener: l}
+		defer clients.leave()
+
+		upload := clients.send("192.0.2.1", posting("/v1/proofs", "{", 1))
+		for range 32 {
+			clients.send("198.51.100.1", "G")
+		}
+
+		if answer, body := exchange(t, upload, "}"); answer.StatusCode != http.StatusOK {
+			t.Errorf("the upload of another address got %d %s", answer.StatusCode, body)
+		}
+	})
+}
