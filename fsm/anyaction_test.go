@@ -43,8 +43,8 @@ func knownActions(t *testing.T) []string {
 
 // actions draws the actions of one run: each known one, an unknown one, and more of those that build on each other.
 func (c *chooser) actions(known []string) []string {
-	frequent := []string{"session.transition", "session.transition", "session.transition", "session.open", "memory.store",
-		"session.branch", "session.merge", "approval.grant", "market.issue"}
+	frequent := []string{"session.transition", "session.transition", "session.transition", "session.open",
+		"memory.store", "session.branch", "session.merge", "approval.grant", "market.issue"}
 	more := rapid.SliceOfN(rapid.SampledFrom(frequent), 15, 15).Draw(c.rt, "more actions")
 
 	first := []string{"session.open", "memory.store", "member.invite", "member.join", "\x00"}

@@ -82,8 +82,7 @@ func TestNoProofStopsApply(t *testing.T) {
 
 	t.Logf("entries: %v", recorded)
 	for _, action := range known {
-		needsDocument := strings.HasPrefix(action, "federation.") || action == fsm.ActionRegionRecover
-		if recorded[action] == 0 && !needsDocument {
+		if recorded[action] == 0 {
 			t.Errorf("no %s got an entry: draw data that passes the first gates", action)
 		}
 	}

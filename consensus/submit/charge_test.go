@@ -91,6 +91,7 @@ func (c *cast) refusesClient(t *testing.T, node int) bool {
 
 func TestASenderPaysOnEveryRouteEvenIfItHangsUp(t *testing.T) {
 	const leader, follower, member = 0, 1, 3
+	falseAdoption := fsm.Receipt{Code: pci.RejectQuorumFailed, Reason: fsm.ReasonChildAdoption}
 	routes := map[string]struct {
 		node   int
 		libp2p bool
@@ -110,14 +111,15 @@ func TestASenderPaysOnEveryRouteEvenIfItHangsUp(t *testing.T) {
 			t.Run(name+"/"+sender, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := castWithOneAddress(t)
-					c.regions[leader].answerAll(fsm.Receipt{Code: pci.RejectQuorumFailed, Reason: fsm.ReasonChildAdoption})
+					c.regions[leader].answerAll(falseAdoption)
 					proofs := c.proofs(8)
 					ctx, hangUp := context.WithTimeout(t.Context(), patience)
 					defer hangUp()
 
 					var err error
 					if route.libp2p {
-						request := &submitRequest{Proofs: proofs, Hops: route.hops, TimeoutMillis: patience.Milliseconds()}
+						request := &submitRequest{Proofs: proofs, Hops: route.hops}
+						request.TimeoutMillis = patience.Milliseconds()
 						_, err = call(ctx, c.connect(t, "stranger", route.node), c.Nodes[route.node].ID(), request)
 					} else {
 						_, err = c.queues[route.node].Submit(WithSource(ctx, clientAddress), proofs)
@@ -130,7 +132,8 @@ func TestASenderPaysOnEveryRouteEvenIfItHangsUp(t *testing.T) {
 					if !c.refusesClient(t, route.node) {
 						t.Error("after 8 false adoptions, the address is not refused")
 					}
-					if _, err := c.queues[route.node].Submit(WithSource(t.Context(), "192.0.2.2"), c.proofs(1)); err != nil {
+					other := WithSource(t.Context(), "192.0.2.2")
+					if _, err := c.queues[route.node].Submit(other, c.proofs(1)); err != nil {
 						t.Errorf("another address is refused: %v", err)
 					}
 				})

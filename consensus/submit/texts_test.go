@@ -82,8 +82,9 @@ func TestAMemoryIsLimitedInBytes(t *testing.T) {
 			text := detached.Text{Text: words}
 			digest, _ := text.Digest()
 			proof := c.agent.Sign(memory.ActionStore, map[string]any{"text": digest.Members()}, "")
+			raw := detached.Join(proof.Canonical(), []detached.Text{text})
 
-			got, err := c.queues[0].Submit(t.Context(), [][]byte{detached.Join(proof.Canonical(), []detached.Text{text})})
+			got, err := c.queues[0].Submit(t.Context(), [][]byte{raw})
 			if err != nil || (got[0].Reject != nil) != wantRefused {
 				t.Errorf("a memory of %d bytes got %+v, %v; want a refusal: %t", len(words), got, err, wantRefused)
 			}

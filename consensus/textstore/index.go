@@ -117,7 +117,8 @@ func (s *Store) unindexed(first, last int64) map[uint32]int64 {
 func (s *Store) visitPlaces(places []Place, visit func(f *frame)) error {
 	// A span may have grown between two lookups, so the longest place at an offset counts.
 	slices.SortFunc(places, func(a, b Place) int {
-		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset), cmp.Compare(b.Length, a.Length))
+		longestFirst := cmp.Compare(b.Length, a.Length)
+		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset), longestFirst)
 	})
 	places = slices.CompactFunc(places, func(a, b Place) bool { return a.Segment == b.Segment && a.Offset == b.Offset })
 

@@ -47,7 +47,8 @@ func CheckTexts(texts []detached.Text) error {
 	for _, beside := range texts {
 		if len(beside.Text) > TextMax {
 			return pci.Rejectf(pci.RejectSchema,
-				"the text has %d bytes, and a memory has at most %d: shorten it, or store several", len(beside.Text), TextMax)
+				"the text has %d bytes, and a memory has at most %d: shorten it, or store several",
+				len(beside.Text), TextMax)
 		}
 	}
 	return nil

@@ -1,6 +1,6 @@
 // Package connlimit limits the open connections of an HTTP server. A new connection beyond the limit replaces the one that has been idle
-// for longest. So clients that connect without a request, or never finish one, cannot block others. The server protects a
-// connection by marking it [Busy].
+// for longest. So clients that connect without a request, or never finish one, cannot block others. The server protects
+// a connection by marking it [Busy].
 //
 // A client can keep its connections busy by not reading. So the remote address with the most connections loses one
 // first, even a busy one, if it has more than a quarter of them or if none is idle.

@@ -131,7 +131,8 @@ func TestNoSenderUsesUpASharedLimit(t *testing.T) {
 				for i := range places {
 					clients.send(fmt.Sprint("198.51.100.", i), c.hold)
 				}
-				expect("an unknown key", "192.0.2.1", withKey(c.probe, testfed.Key("new")), http.StatusServiceUnavailable)
+				unknown := testfed.Key("unknown")
+				expect("an unknown key", "192.0.2.1", withKey(c.probe, unknown), http.StatusServiceUnavailable)
 				expect("a reader", "2001:db8::1", withKey(c.probe, reader()), http.StatusOK)
 				expect("an agent", "2001:db8::1", withKey(c.probe, testfed.Key("agent-alice")), http.StatusOK)
 

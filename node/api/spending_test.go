@@ -96,7 +96,8 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 			data["agents"] = []any{"alice"}
 		}
 		opened := r.Accept(opener.Sign("session.open", data, ""))
-		step := r.Accept(alice.Sign("session.transition", testfed.Transition(session, "active", "spent", spent), opened.Head))
+		spending := testfed.Transition(session, "active", "spent", spent)
+		step := r.Accept(alice.Sign("session.transition", spending, opened.Head))
 		ids = append(ids, session, hexOf(step.Digest), fmt.Sprint(step.Index))
 	}
 	certify(r)

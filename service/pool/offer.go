@@ -119,7 +119,7 @@ func (o *Offer) prepare(api dialect.API, signed *receipt.Receipt) ([]byte, *repl
 	case !callersTools(members["tools"]):
 		return nil, refuse(http.StatusBadRequest, "a shared model runs no tools at the provider: declare only functions")
 	case hasRegexp(all):
-		return nil, refuse(http.StatusBadRequest, "a shared model accepts no regular expression or grammar in a schema: "+
+		return nil, refuse(http.StatusBadRequest, "a shared model accepts no regular expression in a schema: "+
 			`remove each "pattern", "patternProperties", "regex" and grammar`)
 	case o.caches && api == dialect.Messages: // in this API, llama.cpp ignores cache_prompt
 		return nil, refuse(http.StatusBadRequest, "the provider's llama.cpp needs --no-cache-prompt to serve the API Messages: use Chat Completions or Responses")

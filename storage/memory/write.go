@@ -76,8 +76,8 @@ func (tx *Tx) Add(m Memory) error {
 	return tx.replace(m.ID)
 }
 
-// termBytesPerByte limits the terms of a memory, so that its author's quota bounds the index. Chinese needs 11 bytes for
-// a character of 3. Only ligatures need more: U+FDFA alone stands for four words.
+// termBytesPerByte limits the terms of a memory, so that its author's quota bounds the index. Chinese needs 11 bytes
+// for a character of 3. Only ligatures need more: U+FDFA alone stands for four words.
 const termBytesPerByte = 4
 
 // terms returns the terms by which a memory is found, as far as they fit the limit.
