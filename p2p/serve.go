@@ -205,8 +205,13 @@ func (srv *Server) awaitAdmission(from peer.ID) {
 func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, done func(), ok bool) {
 	place := srv.access.Place(from)
 	role, stranger := place.Role, place.Role == Stranger
-	address := remote.Name(remoteAddr(s.Conn()))
-	remoteClient := role == Client && address != ""
+
+	address := ""
+	if role == Client {
+		address = remote.Name(remoteAddr(s.Conn()))
+	}
+	remoteClient := address != ""
+
 	srv.mu.Lock()
 	defer srv.mu.Unlock()
 	region := srv.chargedRegion(place)
@@ -262,8 +267,8 @@ func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, d
 
 type addressKey struct{}
 
-// CallerAddress returns the [remote.Name] of the peer whose stream a handler serves.
-func CallerAddress(ctx context.Context) string {
+// ClientAddress returns the [remote.Name] of the client whose stream a handler serves, or "" for another role.
+func ClientAddress(ctx context.Context) string {
 	address, _ := ctx.Value(addressKey{}).(string)
 	return address
 }

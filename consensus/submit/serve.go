@@ -31,7 +31,7 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 	}
 	role := q.cfg.Access.Role(from)
 	name := sourceName{name: "peer " + from.String(), client: role != p2p.Member && role != p2p.Voter} // nodes forward what others signed
-	if address := p2p.CallerAddress(ctx); name.client && address != "" {
+	if address := p2p.ClientAddress(ctx); name.client && address != "" {
 		name.name = address // as over HTTP: neither a new key nor another transport brings a new allowance
 	}
 
