@@ -168,7 +168,11 @@ func (l *linked) verified(limit time.Duration, get func(context.Context, string)
 	for root.parent != nil {
 		root = root.parent
 	}
-	report := certificate.VerifyBundle(text, root.Fed.Document)
+	bundle, err := certificate.ParseBundle(text)
+	l.must(err)
+	path, err := bundle.Chain().Path()
+	l.must(err)
+	report := certificate.VerifyBundleOf(text, root.Fed.Document, path.String())
 	l.must(report.Err())
 	return report
 }

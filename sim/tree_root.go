@@ -202,8 +202,14 @@ func (t *tree) checkBundle(p *promise, hops []hop) error {
 	if err != nil {
 		return err
 	}
+
+	expected := root.fed.Document.Origin(root.region)
+	for _, h := range hops[1:] {
+		expected += " > " + h.name + " > " + h.fed.Document.Origin(h.region)
+	}
+
 	p.checks.Add(1)
-	if v := certificate.VerifyBundle(text, root.fed.Document); v.Err() != nil {
+	if v := certificate.VerifyBundleOf(text, root.fed.Document, expected); v.Err() != nil {
 		p.violated("a bundle of %s/%s does not verify: %w", last.name, last.region, v.Err())
 		return errDecided
 	}

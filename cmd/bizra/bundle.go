@@ -86,7 +86,13 @@ document. With --session, it proves the session's last entry. It also proves the
 			}
 			commands, warning := checkCommands(cmd, path)
 			if len(b.Anchors) > 0 {
-				commands, warning = []string{"bizra verify " + words.Shell(path) + " --federation ROOT.json"}, "ROOT.json is the federation document of the tree's root."
+				levels, err := b.Chain().Path()
+				if err != nil {
+					return fmt.Errorf("read the anchors of the bundle: %w", err)
+				}
+				ledger := words.Shell(levels.String())
+				commands = []string{"bizra verify " + words.Shell(path) + " --federation ROOT.json --ledger " + ledger}
+				warning = "ROOT.json is the federation document of the tree's root. Check that you expect this ledger."
 			}
 			note(cmd, "%s", strings.TrimSpace("wrote "+path+": check it with `"+strings.Join(commands, " && ")+"`\n"+warning))
 			return nil

@@ -205,7 +205,7 @@ Paste this into another terminal. It takes a step in east, and verifies it with 
   bizra session step %[5]s --key %[6]s --wait root \
       --command 'go test ./...' --description 'Run the tests'
   bizra bundle --session %[5]s --root --out %[5]s.json
-  bizra verify %[5]s.json --federation %[7]s
+  bizra verify %[5]s.json --federation %[7]s --ledger 'dev/a > east > east/a'
   bizra child list --node %[3]s
 
 The key of the operator of the root's region a is %[8]s. Ctrl-C stops the tree.

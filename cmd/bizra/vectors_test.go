@@ -90,7 +90,7 @@ func TestVectorsBundles(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out, errOut bytes.Buffer
-		code := run(t.Context(), []string{"verify", "-", "--json", "--federation", path}, strings.NewReader(c.Bundle), &out, &errOut)
+		code := run(t.Context(), []string{"verify", "-", "--json", "--federation", path, "--ledger", c.Ledger}, strings.NewReader(c.Bundle), &out, &errOut)
 		var got verifyReport
 		if err := json.Unmarshal(out.Bytes(), &got); err != nil {
 			t.Fatalf("%s: %v: %s", c.Name, err, &errOut)

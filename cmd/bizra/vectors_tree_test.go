@@ -2,7 +2,9 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -180,9 +182,50 @@ func TestVerifyPrintsThePath(t *testing.T) {
 			t.Fatal(err)
 		}
 		var out bytes.Buffer
-		code := run(t.Context(), []string{"verify", "-", "--federation", path}, strings.NewReader(c.Bundle), &out, &out)
+		code := run(t.Context(), []string{"verify", "-", "--federation", path, "--ledger", c.Ledger}, strings.NewReader(c.Bundle), &out, &out)
 		if code != exitOK || want == "" || !strings.Contains(out.String(), want) {
 			t.Errorf("%s: exit code %d, want %q in:\n%s", name, code, want, &out)
+		}
+	}
+}
+
+func TestVerifyAcceptsOnlyTheExpectedLedger(t *testing.T) {
+	var file bundleVectors
+	vectors.Load(t, "bundles.json", &file)
+	const twin, own = "a child with the name of the root", "a proof, four regions"
+
+	for _, c := range []struct {
+		vector, ledger string
+		valid          bool
+	}{
+		{twin, "test/a > twin > test/a", true},
+		{twin, "", false},
+		{twin, "test/a", false},
+		{twin, "test/a > twin", false},
+		{twin, "test/b > twin > test/a", false},
+		{"three levels", "test/a > europe > europe/a", false},
+		{"three levels, with the document of the middle", "", false},
+		{"three levels, with the document of the leaf", "", true},
+		{own, "test/a", true},
+		{own, "test/b", false},
+		{own, "test/a > twin > test/a", false},
+	} {
+		vector := file.Cases[slices.IndexFunc(file.Cases, func(v bundleVector) bool { return v.Name == c.vector })]
+		document := filepath.Join(t.TempDir(), "federation.json")
+		if err := os.WriteFile(document, []byte(file.Documents[vector.Document]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		var out bytes.Buffer
+		args := []string{"verify", "-", "--json", "--federation", document, "--ledger", c.ledger}
+		code := run(t.Context(), args, strings.NewReader(vector.Bundle), &out, io.Discard)
+
+		var got verifyReport
+		if err := json.Unmarshal(out.Bytes(), &got); err != nil {
+			t.Fatal(err)
+		}
+		if (code == exitOK) != c.valid || got.Valid != c.valid || got.Attested != c.valid {
+			t.Errorf("%+v: exit code %d, valid %v, attested %v", c, code, got.Valid, got.Attested)
 		}
 	}
 }

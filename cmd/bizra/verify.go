@@ -38,13 +38,14 @@ If it uses an earlier one, it is not valid, because keys that were replaced or o
 gets a new bundle for an old entry. If no node has the entry any more, --allow-earlier also trusts the keys of the earlier versions.
 They must be beside the document, as federation-1.json and so on. Nodes keep them in their homes.
 
-For a bundle through a tree of federations, give the document of the root. verify prints the path to the entry's ledger, and what each
-level proves. The entry may be of any federation below, so read the path. With the document of a lower federation on the path, verify
-checks the bundle from that level down, and relies on no parent above it.
+For a bundle through a tree of federations, give the document of the root, and name the ledger that you expect with --ledger.
+Without that, an entry of a federation below is not valid: it has its own rules and agents, and may imitate any name. verify prints
+what each level proves. With the document of a lower federation on the path, it checks from that level down, and relies on no parent.
 
 Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 		Example: `  bizra verify bundle.json --federation federation.json
-  bizra verify bundle.json --federation federation.json --json`,
+  bizra verify bundle.json --federation federation.json --json
+  bizra verify bundle.json --federation acme.json --ledger 'acme/eu > shop > shop/us'`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := textFlag(cmd, "federation")
 			doc, err := userfile.ReadDocument(path)
@@ -62,6 +63,9 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 				if err != nil {
 					return err
 				}
+				if cmd.Flags().Changed("ledger") {
+					return fmt.Errorf("%w: the file is evidence, and has no entry", certificate.ErrNotValid)
+				}
 				return showf(cmd, map[string]any{"valid": true, "convicted": region}, "%s\nvalid, by federation document %s, version %d, digest %x\n", says, doc.Name, doc.Version, doc.Digest())
 			}
 			used, advice := chooseDocument(path, doc, text, boolFlag(cmd, "allow-earlier"))
@@ -75,6 +79,7 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 		}}
 	neededFlag(c, "federation", "federation document (file)", "the federation document that you trust; if you have none, `bizra federation show --json` prints that of a node")
 	addPinFlag(c)
+	c.Flags().String("ledger", "", "`path` of the ledger that must have the entry (default: any region of the document)")
 	c.Flags().Bool("allow-earlier", false, "also trust the keys of earlier versions of the document, even those that were replaced")
 	return c
 }
@@ -197,7 +202,7 @@ func certifiedOf(c *checkpoint.Checkpoint, cosigners []string) *certified {
 }
 
 func verify(cmd *cobra.Command, text []byte, doc *federation.Document, earlier bool) error {
-	found := certificate.VerifyBundle(text, doc)
+	found := certificate.VerifyBundleOf(text, doc, textFlag(cmd, "ledger"))
 	digest := doc.Digest()
 	v := verifyReport{Valid: found.Valid(), Earlier: earlier, Federation: doc.Name, Document: doc.Version, DocumentDigest: hex.EncodeToString(digest[:]), Steps: found.Steps}
 	v.Attested, v.Above = found.Attested(), found.Above

@@ -32,14 +32,15 @@ func TestNoTreeBundleWithAChangedBitVerifies(t *testing.T) {
 	t.Parallel()
 	b, root := newTree(t, 2, 1, 1)
 	text := bytes.TrimSpace(must[[]byte](t)(b.Marshal()))
-	v := certificate.VerifyBundle(text, root)
-	if !v.Valid() || v.Own() || v.Path.String() != "c2/a > c1 > c1/a > c0 > c0/a" {
+	const ledger = "c2/a > c1 > c1/a > c0 > c0/a"
+	v := certificate.VerifyBundleOf(text, root, ledger)
+	if !v.Valid() {
 		t.Fatalf("the sound bundle has the path %q: %v", v.Path, v.Err())
 	}
 	for i := range text {
 		for bit := range 8 {
 			text[i] ^= 1 << bit
-			if certificate.VerifyBundle(text, root).Valid() {
+			if certificate.VerifyBundleOf(text, root, ledger).Valid() {
 				t.Errorf("the bundle is valid with bit %d of byte %d changed: %s", bit, i, text[max(0, i-40):i+1])
 			}
 			text[i] ^= 1 << bit
@@ -64,7 +65,9 @@ func TestChainGrowsByAnchors(t *testing.T) {
 			t.Fatalf("the lowest checkpoint is %v, want one of %s", lowest, want)
 		}
 		// The next anchor is an entry of that ledger.
-		if v := certificate.VerifyBundle(must[[]byte](t)(chain.Bundle(b.Anchors[i+1]).Marshal()), root); !v.Valid() || len(v.Path) != i+2 {
+		text := must[[]byte](t)(chain.Bundle(b.Anchors[i+1]).Marshal())
+		ledger := must[certificate.Path](t)(chain.Path()).String()
+		if v := certificate.VerifyBundleOf(text, root, ledger); !v.Valid() || len(v.Path) != i+2 {
 			t.Fatalf("an entry under %d anchors has the path %q: %v", i+1, v.Path, v.Err())
 		}
 	}

@@ -1,6 +1,7 @@
 package certificate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -42,7 +43,7 @@ type Step struct {
 type BundleReport struct {
 	Steps []Step
 	// Path leads from the trusted federation to the ledger of the entry. Only the signatures of its first level were verified. It has one
-	// level if the entry is the trusted federation's own, see [BundleReport.Own].
+	// level if the entry is the trusted federation's own.
 	Path       Path
 	Above      int                    // levels of the bundle above the trusted federation. They were not verified, and are not in Path
 	Checkpoint *checkpoint.Checkpoint // of the last level. A child can choose any origin line, so only Path names the ledger
@@ -53,10 +54,6 @@ type BundleReport struct {
 
 // Valid reports whether every step holds.
 func (v *BundleReport) Valid() bool { return v.Err() == nil }
-
-// Own reports whether the bundle is valid, and its entry is in a ledger of the trusted federation itself. A federation below it has its
-// own rules and agents, and may give them any name.
-func (v *BundleReport) Own() bool { return v.Valid() && len(v.Path) == 1 }
 
 // Attested reports whether the bundle is valid, and no level of its path rests on one region alone.
 func (v *BundleReport) Attested() bool {
@@ -73,16 +70,24 @@ func (v *BundleReport) Err() error {
 	return nil
 }
 
-// VerifyBundle verifies a bundle with the federation document alone.
+// VerifyBundle verifies the bundle of one of the federation's own entries, with its document alone.
 //
 // A valid bundle proves that the origin recorded the entry with this outcome, and that a quorum of regions executed the ledger up to the
 // certificate with the same result. It relies on the regions for having checked that the key belongs to the agent and that no gate refuses
 // the proof. Nobody can check the log time.
 //
-// If the bundle has anchors, doc is that of the root or of any federation on the path. The entry may then be of a federation below it, see
-// [BundleReport.Own]. The quorum of each parent has verified the certificate of its child, and that it extends the one before.
+// The entry of a federation below that of doc is not valid here, see [VerifyBundleOf].
 func VerifyBundle(text []byte, doc *federation.Document) *BundleReport {
-	a := &audit{doc: doc, report: &BundleReport{}}
+	return VerifyBundleOf(text, doc, "")
+}
+
+// VerifyBundleOf is like [VerifyBundle], but accepts only an entry of one ledger, which may be below the federation of
+// doc. expected names that ledger as [Path.String] does. With "", it is any of the federation's own.
+//
+// If the bundle has anchors, doc is that of the root or of any federation on the path. The quorum of each parent has
+// verified the certificate of its child, and that it extends the one before.
+func VerifyBundleOf(text []byte, doc *federation.Document, expected string) *BundleReport {
+	a := &audit{doc: doc, expected: expected, report: &BundleReport{}}
 	a.step("form", "the bundle's text", fmt.Sprintf("bundle format %d", bundleFormat), func() (string, error) {
 		b, err := ParseBundle(text)
 		if err != nil {
@@ -110,11 +115,15 @@ func VerifyBundle(text []byte, doc *federation.Document) *BundleReport {
 	if a.bundle.State != nil {
 		a.step("state", "the session's state after the entry, and that no later entry changed it", "the certified state commitment", a.state)
 	}
+	if len(a.bundle.Anchors) > 0 || expected != "" {
+		a.step("path", "the ledger of the entry", cmp.Or(expected, "the ledgers of the document's regions"), a.path)
+	}
 	return a.report
 }
 
 type audit struct {
 	doc       *federation.Document
+	expected  string // see [VerifyBundleOf]
 	bundle    *Bundle
 	top       []byte         // the certificate of the trusted federation
 	documents []fsm.Adoption // those that lead to it
@@ -147,6 +156,24 @@ func (a *audit) anchors() (string, error) {
 		a.documents = nil
 	}
 	return fmt.Sprintf("they connect %d levels; the next steps verify level %d with the given document", len(path), above+1), nil
+}
+
+// path refuses an entry of a ledger that the caller does not expect. A single operator can add a child that has no
+// rules and imitates all names of its parent, so only the path tells the two apart.
+func (a *audit) path() (string, error) {
+	found := a.report.Path.String()
+	isOwn := len(a.below) == 0
+	if found == a.expected || (a.expected == "" && isOwn) {
+		return "the entry is in the ledger " + found, nil
+	}
+
+	a.report.Entry = nil
+	a.report.Session = nil
+	if a.expected != "" {
+		return "", fmt.Errorf("the entry is in the ledger %s, not in the expected one", found)
+	}
+	return "", fmt.Errorf("the entry is in the ledger %s, below the trusted federation. "+
+		"That has its own rules and agents: if you trust it, name it as the expected ledger (--ledger)", found)
 }
 
 func (a *audit) document() (string, error) {

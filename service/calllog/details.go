@@ -79,7 +79,7 @@ func (d *Details) AskRegion(ctx context.Context, c *client.Client) {
 	text, err := c.Bundle(ctx, d.Digest, false)
 	d.Earlier = errors.Is(err, client.ErrNotFound)
 	if err == nil {
-		if found := certificate.VerifyBundle(text, doc); found.Own() {
+		if found := certificate.VerifyBundle(text, doc); found.Valid() {
 			own := found.Checkpoint.Region()
 			d.ConfirmedBy, d.Confirmed = append([]string{own}, found.Cosigners...), len(found.Cosigners) > 0
 			d.compare(found.Entry, doc)

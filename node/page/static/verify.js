@@ -25,7 +25,8 @@ async function check() {
   const turn = ++newest
   let card, steps = []
   try {
-    const r = verify(...await Promise.all([read('bundle-file', 'bundle-link'), read('document-file', 'from-server')]), { tree: true })
+    const ledger = $('expected-ledger').value.trim()
+    const r = verify(...await Promise.all([read('bundle-file', 'bundle-link'), read('document-file', 'from-server')]), { ledger })
     const below = r.path.length > 1
     card = fill('result', `Valid: entry ${r.index} of ${below ? r.ledger : `region ${r.region}`} records ${!r.proof ? 'a step of the region' : r.proof.accepted ? 'an accepted proof' : 'a refusal'}.`,
       below ? `It is the entry of a federation below the one of your document, with its own rules and agents.${r.attested ? '' : ' A federation on the path has only one region, and no other has checked what it recorded.'}`
@@ -45,5 +46,5 @@ async function check() {
   if (turn === newest) $('verdict').replaceChildren(card)
 }
 
-for (const field of [$('bundle-file'), $('document-file')]) Object.assign(field, { disabled: false, onchange: check })
+for (const field of [$('bundle-file'), $('document-file'), $('expected-ledger')]) Object.assign(field, { disabled: false, onchange: check })
 check()

@@ -52,19 +52,13 @@ func NewTrust(document []byte, digest string) (*Trust, error) {
 // Verify checks the bundle of an entry of the trusted federation. It always returns a report, which says how much of the bundle is valid.
 // If the bundle is not valid, or its entry is of a federation below the trusted one, the error matches [ErrNotValid].
 func (t *Trust) Verify(text []byte) (*Report, error) {
-	v, err := t.VerifyTree(text)
-	if err == nil && !v.Own() {
-		v = &Report{Steps: append(v.Steps, certificate.Step{Name: "path", Status: certificate.Fails,
-			Result: fmt.Sprintf("the entry is in the ledger %s, below the trusted federation. VerifyTree accepts that", v.Path)})}
-		err = v.Err()
-	}
-	return v, err
+	return t.VerifyOf(text, "")
 }
 
-// VerifyTree is like [Trust.Verify], but also accepts an entry of any federation below the trusted one. That federation has its own rules
-// and agents, and may give them any name. So check the report's Path before you act on its Entry.
-func (t *Trust) VerifyTree(text []byte) (*Report, error) {
-	v := certificate.VerifyBundle(text, t.document)
+// VerifyOf is like [Trust.Verify], but accepts only an entry of one ledger, such as "world/a > acme > acme/eu".
+// A federation below the trusted one has its own rules and agents, so never take the ledger's name from the bundle.
+func (t *Trust) VerifyOf(text []byte, ledger string) (*Report, error) {
+	v := certificate.VerifyBundleOf(text, t.document, ledger)
 	err := v.Err()
 	return v, err
 }

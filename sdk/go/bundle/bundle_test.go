@@ -86,8 +86,8 @@ func TestEntryOfAChildIsNotAnOwnOne(t *testing.T) {
 	if v, err := trust.Verify(text); !errors.Is(err, bundle.ErrNotValid) || v.Valid() || v.Entry != nil {
 		t.Errorf("Verify returned the entry %v: %v", v.Entry, err)
 	}
-	if v, err := trust.VerifyTree(text); err != nil || v.Own() || v.Path.String() != "test/a > twin > test/a" {
-		t.Errorf("VerifyTree returned the path %q: %v", v.Path, err)
+	if v, err := trust.VerifyOf(text, "test/a > twin > test/a"); err != nil || v.Entry == nil {
+		t.Errorf("VerifyOf returned the path %q: %v", v.Path, err)
 	}
 	for _, doc := range []*federation.Document{parent.Document, child.Document} {
 		if version, _ := bundle.DocumentVersion(text, doc); version != doc.Version {

@@ -30,7 +30,7 @@ CASES = {case["name"]: (case["bundle"], BUNDLES["documents"][case["document"]]) 
 @pytest.mark.parametrize("case", BUNDLES["cases"], ids=lambda case: case["name"])
 def test_bundles(case: dict[str, Any]) -> None:
     try:
-        got = "", verify(case["bundle"], BUNDLES["documents"][case["document"]], tree=True).attested
+        got = "", verify(case["bundle"], BUNDLES["documents"][case["document"]], ledger=case.get("ledger")).attested
     except NotValid as error:
         got = error.step, False
     assert got == (("signature", False) if case.get("zip215") else (case["fails"], case["attested"]))
@@ -38,8 +38,11 @@ def test_bundles(case: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("case", [case for case in BUNDLES["cases"] if "ledger" in case], ids=lambda case: case["name"])
 def test_entry_of_a_child_is_never_taken_for_an_own_one(case: dict[str, Any]) -> None:
-    record = verify(*CASES[case["name"]], tree=True)
+    record = verify(*CASES[case["name"]], ledger=case["ledger"])
     assert (record.ledger, record.levels_not_checked) == (case["ledger"], case.get("above", 0))
+    for other in "test/b", record.ledger[:-1], record.ledger + " > shop > shop/a":
+        with pytest.raises(NotValid, match="not in the expected one"):
+            verify(*CASES[case["name"]], ledger=other)
     if ">" in record.ledger:
         with pytest.raises(NotValid, match="path: the entry is in the ledger"):
             verify(*CASES[case["name"]])
@@ -160,6 +163,10 @@ def test_command_prints_the_path_of_the_protocol_page(tmp_path: Path) -> None:
     bundle, document = CASES["three levels"]
     (tmp_path / "federation.json").write_text(document)
     command = [sys.executable, "-m", "bizra.verify", "-", "--federation", str(tmp_path / "federation.json")]
+    unexpected = subprocess.run(command, input=bundle, text=True, capture_output=True, cwd=ROOT / "sdk/python/src")
+    assert (unexpected.returncode, unexpected.stdout) == (3, "")
+
+    command += ["--ledger", "test/a > europe > europe/a > acme > acme/a"]
     out = subprocess.check_output(command, input=bundle, text=True, cwd=ROOT / "sdk/python/src")
     path = re.findall(r"(?m)^path: .*\n.*\n", out)
     assert len(path) == 3 and "".join(path) in (ROOT / "docs/reference/protocol.md").read_text()

@@ -10,7 +10,7 @@ import { canonical, Fault, form, hex, int, list, need, object, optional, parse, 
 export type { Level };
 export type { Session, Tip } from "./verify/entry.js";
 
-/** The step trust reads the given document, and path refuses a child's entry without the option tree. The others have the names that `bizra verify` gives them. */
+/** The step trust reads the given document. The others have the names that `bizra verify` gives them. */
 export type StepName = "trust" | "form" | "anchors" | "document" | "certificate" | "inclusion" | "entry" | "signature" | "texts" | "state" | "path";
 
 /** A step that holds, and what it shows. */
@@ -66,9 +66,9 @@ function checkState(s: NonNullable<ReturnType<typeof bundleForm>["state"]>, { in
 /**
  * Verifies the bundle of a proof or a session, and returns what it proves. It throws a VerifyError if the bundle is not valid.
  * Pass the text or the bytes of both files. Unless you trust the source of the document, also pass its digest from a source that you do trust.
- * With the option tree, the entry may be of any federation below the trusted one. That has its own rules and agents, so look at ledger.
+ * The entry must be the trusted federation's own, or else in exactly the given ledger, such as "world/a > acme > acme/eu".
  */
-export function verify(bundle: string | Uint8Array, federation: string | Uint8Array, options: { digest?: string; tree?: boolean } = {}): Proved {
+export function verify(bundle: string | Uint8Array, federation: string | Uint8Array, options: { digest?: string; ledger?: string } = {}): Proved {
   const steps: Step[] = [];
   let name: StepName = "trust";
   const holds = (result: string) => steps.push({ name, result });
@@ -120,7 +120,15 @@ export function verify(bundle: string | Uint8Array, federation: string | Uint8Ar
 
     name = "path";
     const path = describe(levels.slice(above)), last = path[path.length - 1];
-    need(options.tree || path.length === 1, `the entry is in the ledger ${last.ledger}, below the trusted federation. The option tree accepts that`);
+    const found = `the entry is in the ledger ${last.ledger}`;
+    if (options.ledger) {
+      need(last.ledger === options.ledger, `${found}, not in the expected one`);
+      holds(found);
+    } else {
+      // A single operator can add a child that has no rules and imitates all names of its parent.
+      const advice = "That has its own rules and agents: if you trust it, name it as the expected ledger";
+      need(path.length === 1, `${found}, below the trusted federation. ${advice}`);
+    }
 
     const proof = p && { digest: p.digest, agent: p.sender.agent_id, key: p.sender.public_key, action: p.payload.action,
       data: JSON.parse(canonical(p.payload.data)), accepted: !p.outcome.code, reason: p.outcome.reason };

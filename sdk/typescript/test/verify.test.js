@@ -27,7 +27,7 @@ test("the package and the pages agree with every shared vector", async () => {
   const page = await import(`data:text/javascript;base64,${readFileSync(file, "base64")}`);
   assert.ok(cases.some((c) => c.valid) && cases.some((c) => !c.valid));
   for (const verifier of [sdk, page]) {
-    const wrong = cases.map((c) => ({ name: c.name, want: [c.fails, c.attested], got: Object.values(verdict(verifier, c.bundle, documents[c.document], { tree: true })) }));
+    const wrong = cases.map((c) => ({ name: c.name, want: [c.fails, c.attested], got: Object.values(verdict(verifier, c.bundle, documents[c.document], { ledger: c.ledger })) }));
     assert.deepEqual(wrong.filter((c) => `${c.got}` !== `${c.want}`), []);
   }
 });
@@ -44,13 +44,16 @@ test("the entry of a child is never taken for an own one", () => {
   const trees = cases.filter((c) => c.ledger);
   assert.ok(trees.length);
   for (const c of trees) {
-    const proved = sdk.verify(...named(c.name), { tree: true });
+    const proved = sdk.verify(...named(c.name), { ledger: c.ledger });
     assert.deepEqual([proved.ledger, proved.levelsNotChecked, verdict(sdk, ...named(c.name)).fails], [c.ledger, c.above ?? 0, c.ledger.includes(">") ? "path" : ""], c.name);
+    for (const ledger of ["test/b", c.ledger.slice(0, -1), `${c.ledger} > shop > shop/a`]) {
+      assert.equal(verdict(sdk, ...named(c.name), { ledger }).fails, "path", `${c.name}, as ${ledger}`);
+    }
   }
 });
 
 test("the path says what the protocol page says", () => {
-  const { path } = sdk.verify(...named("three levels"), { tree: true }), text = path.map((l) => `path: ${l.ledger}\n  ${l.proves}\n`).join("");
+  const { path } = sdk.verify(...named("three levels"), { ledger: "test/a > europe > europe/a > acme > acme/a" }), text = path.map((l) => `path: ${l.ledger}\n  ${l.proves}\n`).join("");
   assert.ok(path.length === 3 && readFileSync(new URL("../../../docs/reference/protocol.md", import.meta.url), "utf8").includes(text), text);
 });
 

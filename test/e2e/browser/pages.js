@@ -101,8 +101,15 @@ async function files(page) {
   await accessible(page, 'a forged bundle')
   await choose('bundle', vector('three levels').bundle)
   await choose('document', documents[vector('three levels').document])
+  await until(page, '#verdict .stop', 'below the trusted federation')
+  const expectLedger = path => page.$eval('#expected-ledger', (field, value) => {
+    field.value = value
+    field.dispatchEvent(new Event('change'))
+  }, path)
+  await expectLedger(vector('three levels').ledger)
   for (const words of ['of test/a > europe > europe/a > acme > acme/a records', 'never rewritten', 'quorum of its parent europe']) await until(page, '#verdict', words)
   await choose('document', documents[vector('three levels, with the document of the leaf').document])
+  await expectLedger('')
   await until(page, '#verdict', '2, not checked')
 }
 

@@ -54,11 +54,11 @@ class Record:
     levels_not_checked: int  # above the trusted federation
 
 
-def verify(bundle: _Source, document: _Source, *, digest: str | None = None, tree: bool = False) -> Record:
+def verify(bundle: _Source, document: _Source, *, digest: str | None = None, ledger: str | None = None) -> Record:
     """Returns what a bundle proves, or raises NotValid. Each argument is JSON, or the `Path` of a file (which may raise OSError).
 
     Whoever chooses the document can forge a bundle. Get it from a source that you trust, or pass its `digest`.
-    With `tree`, the entry may be of any federation below the trusted one. That has its own rules and agents, so look at `ledger`.
+    The entry must be the trusted federation's own, or else in exactly the given `ledger`, such as "world/a > acme > acme/eu".
     """
     with _step("trust"):
         trusted = Document(_read(document, _DOCUMENT_BYTES_MAX))
@@ -93,12 +93,16 @@ def verify(bundle: _Source, document: _Source, *, digest: str | None = None, tre
     with _step("state"):
         tips = _tips(b["state"], entry, checkpoint) if "state" in b else None
     path = list(_path(levels))
-    ledger = path[-1][0]
+    found = path[-1][0]
     with _step("path"):
-        need(tree or len(path) == 1, f"the entry is in the ledger {ledger}, below the trusted federation. tree=True accepts that")
+        if ledger:
+            need(found == ledger, f"the entry is in the ledger {found}, not in the expected one")
+        else:  # a single operator can add a child that has no rules and imitates all names of its parent
+            advice = "That has its own rules and agents: if you trust it, name it as the expected ledger"
+            need(len(path) == 1, f"the entry is in the ledger {found}, below the trusted federation. {advice}")
     accepted, attested = entry["outcome"].get("code") == 0, all(level.cosigners for level in levels)
     disclosed = [t["text"] for t in texts]
-    return Record(entry, accepted, attested, checkpoint.cosigners, trusted.digest, disclosed, tips, ledger, path, above)
+    return Record(entry, accepted, attested, checkpoint.cosigners, trusted.digest, disclosed, tips, found, path, above)
 
 
 @contextmanager
@@ -320,10 +324,11 @@ def _main() -> int:
     parser.add_argument("bundle", help="file of `bizra bundle`, or - for standard input")
     parser.add_argument("--federation", type=Path, required=True, help="the federation document that you trust")
     parser.add_argument("--pin", help="digest that the document must have")
+    parser.add_argument("--ledger", help="path of the ledger that must have the entry (default: any region of the document)")
     args = parser.parse_args()
     try:
         bundle = sys.stdin.buffer.read(_BUNDLE_BYTES_MAX + 1) if args.bundle == "-" else Path(args.bundle)
-        record = verify(bundle, args.federation, digest=args.pin, tree=True)
+        record = verify(bundle, args.federation, digest=args.pin, ledger=args.ledger)
     except (NotValid, OSError) as error:
         print(error, file=sys.stderr)
         return 3 if isinstance(error, NotValid) and error.step != "trust" else 1
