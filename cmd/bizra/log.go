@@ -26,7 +26,7 @@ import (
 func newLogCommand() *cobra.Command {
 	c := group("log", "Show what agents did, and the decisions",
 		`log lists the calls of your agents, the newest last. On your machine it shows folders and commands, with secrets masked.
-With --node or $BIZRA_NODE it shows the calls of all agents of a region. The region knows what a call did, but not its text.
+With --node or $BIZRA_NODE it shows the calls of all agents of a region. The region knows the effects that an agent claims, not the text.
 
   allowed     no rule was against it            stopped      by the rule, so it did not run
   waiting     for a person: "bizra approve"     approved     by a person
@@ -264,13 +264,14 @@ func (p *logPrinter) list(calls ...client.Call) error {
 	}
 	first := p.table.widths == nil
 	if first {
-		folder := "FOLDER"
+		folder, effects := "FOLDER", "EFFECT"
 		p.table.main, p.table.optional = 4, []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
 		if !slices.ContainsFunc(calls, func(c client.Call) bool { return c.Folder != "" }) { // a region knows neither folders nor most commands
-			folder, p.table.optional = "MACHINE", []string{"EFFECT", "MACHINE", "AGENT", "RULE"}
+			effects = "CLAIMED EFFECT"
+			folder, p.table.optional = "MACHINE", []string{effects, "MACHINE", "AGENT", "RULE"}
 		}
 		p.table.shared = []string{folder, "AGENT"}
-		p.table.add("ID", "TIME", folder, "AGENT", "COMMAND", "EFFECT", "DECISION", "RULE")
+		p.table.add("ID", "TIME", folder, "AGENT", "COMMAND", effects, "DECISION", "RULE")
 	}
 	for i := range calls {
 		c := &calls[i]

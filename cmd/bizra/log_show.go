@@ -116,12 +116,16 @@ func (s *shownCall) writeTo(w io.Writer) {
 	line("tool", "%s", s.Tool)
 	line("input", "%s", s.Input)
 	s.writeModel(line)
+	source := ""
+	if s.Record == nil { // the guard of this machine has not seen the call
+		source = ", as the agent claims"
+	}
 	for i, e := range s.Effects {
 		name := "effects"
 		if i > 0 {
 			name = " "
 		}
-		line(name, "%s", words.Does(e))
+		line(name, "%s%s", words.Does(e), source)
 	}
 	line("declared", "%s", s.Declared)
 	line("version", "%s", s.Definition)

@@ -42,6 +42,9 @@ func newSessionStepCommand() *cobra.Command {
 The region judges the step: first the scores that the agent claims, then the rules, FATE, the budget and the licence. FATE needs a
 complete description: --description, and either --command or --operation with --input.
 
+The rules judge the effects that the step claims. Those of a command are derived from it. For another operation, name them with
+--effect, or say --type read. Otherwise they are signed as unknown.
+
 Work happens in the state computing. Without --to, the step leads the session there, through the states on the way. Earlier work
 is first recorded as validated. To record that it failed, or to end the session, use --to failed or --to terminated.
 
@@ -59,7 +62,7 @@ is first recorded as validated. To record that it failed, or to end the session,
 	c.Flags().String("command", "", "shell command of the step; its effects are derived from it")
 	c.Flags().String("operation", "", "name of the operation; it stays in the ledger for ever (default with --command: run_command)")
 	c.Flags().String("input", "", "what the operation works on")
-	c.Flags().String("type", "", "read, write, delete, send or execute (default: execute with --command or --effect, else read)")
+	c.Flags().String("type", "", "read, write, delete, send or execute (default: execute)")
 	c.Flags().StringArray("effect", nil, "`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
 	restrict(c, "task", c.Flags().String("task", "transform", "kind of task, which chooses the tier of the budget"), "it must be one of "+budget.TaskNames(),
 		func(name string) bool { _, ok := budget.ParseTask(name); return ok })
@@ -174,12 +177,13 @@ func (s *submission) endWork(ctx context.Context, id string) error {
 
 // actionOf returns the action that the command line describes.
 func actionOf(cmd *cobra.Command) (client.Action, error) {
-	a := client.Action{Operation: textFlag(cmd, "operation"), Type: "read", Description: textFlag(cmd, "description"), Task: textFlag(cmd, "task"), Tokens: int64Flag(cmd, "tokens")}
+	a := client.Action{Operation: textFlag(cmd, "operation"), Type: textFlag(cmd, "type"), Description: textFlag(cmd, "description"), Task: textFlag(cmd, "task"), Tokens: int64Flag(cmd, "tokens")}
 	switch command, input := textFlag(cmd, "command"), textFlag(cmd, "input"); {
 	case command != "" && input != "":
 		return a, usagef("--command is the input of the step: leave out --input")
 	case command != "":
-		a.Operation, a.Type, a.Input = cmp.Or(a.Operation, "run_command"), "execute", map[string]string{"command": command}
+		a.Operation = cmp.Or(a.Operation, "run_command")
+		a.Input = map[string]string{"command": command}
 	case input != "":
 		a.Input = input
 	}
@@ -189,12 +193,11 @@ func actionOf(cmd *cobra.Command) (client.Action, error) {
 		if err := e.Validate(); err != nil {
 			return a, usagef("--effect %q: write DOES:WHAT:WHERE, such as write:files:project: %w", text, err)
 		}
-		a.Type, a.Effects = "execute", append(a.Effects, e)
+		a.Effects = append(a.Effects, e)
 	}
 	if a.Effects != nil && textFlag(cmd, "command") != "" {
 		return a, usagef("the effects of --command are derived from it: leave out --effect")
 	}
-	a.Type = cmp.Or(textFlag(cmd, "type"), a.Type)
 	if text := textFlag(cmd, "resource"); text != "" {
 		name, units, _ := strings.Cut(text, "=")
 		_, known := market.ParseResource(name)

@@ -78,19 +78,22 @@ func Found(e *wire.Entry, gate wire.Gate) Finding {
 
 // allowed says what the rules allowed a step to do.
 func allowed(e *wire.Entry) Finding {
+	const asClaimed = ", as the agent claims" // the region cannot see what a step really does
+
 	switch ruling := e.Receipt.Ruling; {
 	case ruling != nil && ruling.Rule != "":
-		return finding("may _: a person approved it, as rule _ requires", claimed(ruling.Effect), Part{Text: ruling.Rule})
+		return finding("may _"+asClaimed+": a person approved it, as rule _ requires",
+			claimed(ruling.Effect), Part{Text: ruling.Rule})
 	case e.Sent == nil, e.Action == "memory.store":
 		return finding("no rule is against it")
 	case len(e.Sent.Effects) == 0:
-		return finding("no effects")
+		return finding("_"+asClaimed, claimed("no effects"))
 	}
 	var effects []Part
 	for _, effect := range e.Sent.Effects {
 		effects = append(effects, claimed(effect))
 	}
-	return finding("may _"+strings.Repeat("; may _", len(effects)-1), effects...)
+	return finding("may _"+strings.Repeat("; may _", len(effects)-1)+asClaimed, effects...)
 }
 
 const scoreTolerance = 1e-9 // as in FATE's comparison

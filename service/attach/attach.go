@@ -7,6 +7,7 @@ package attach
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -39,6 +40,8 @@ const (
 	rulesWithin = 3 * time.Second  // for a call that arrives before the first contact with the region
 )
 
+var errNotSetUp = errors.New("bizra is not set up")
+
 // Governor is a [govern.Governor] for the life of one process. It is safe for concurrent use.
 type Governor struct {
 	home  *govern.Governor // nil if there is a fault
@@ -59,7 +62,10 @@ func Open(ctx context.Context, log io.Writer) *Governor {
 	g := &Governor{log: log}
 	ctx, g.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if g.fault = g.open(); g.fault != nil {
-		g.Warn("every call is denied: %v", g.fault)
+		// A program that only masks texts or derives effects needs no setup. Any other learns of it from its first call.
+		if !errors.Is(g.fault, errNotSetUp) {
+			g.Warn("every call is denied: %v", g.fault)
+		}
 		return g
 	}
 	var err error
@@ -87,7 +93,8 @@ func (g *Governor) open() (err error) {
 		}
 	}
 	if unset := slices.DeleteFunc(names, func(name string) bool { return slices.Contains(set, name) }); len(unset) > 0 {
-		return fmt.Errorf("bizra is not set up: run `bizra up`, or in a container set %s (see docs/reference/guard-protocol.md). Then start the program again", strings.Join(unset, ", "))
+		return fmt.Errorf("%w: run `bizra up`, or in a container set %s (see docs/reference/guard-protocol.md). Then start the program again",
+			errNotSetUp, strings.Join(unset, ", "))
 	}
 	if dir, _ := filepath.Abs(os.Getenv(envOutbox)); dir == named { // the next start would take it for a user's home
 		return fmt.Errorf("%s is the place of a user's home: choose another folder", envOutbox)
@@ -190,7 +197,7 @@ func (g *Governor) Close(ctx context.Context) error {
 		defer g.owner.Close()
 	}
 	if g.fault != nil || autostart.Running(filepath.Join(g.home.Dir, govern.FileServiceLock)) != 0 {
-		return nil // Open has reported it
+		return nil // Open or Before has reported it
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushWithin)
 	defer cancel()

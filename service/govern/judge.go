@@ -125,21 +125,8 @@ func membersOf(object pci.Value) map[string]any {
 	return members
 }
 
-// projectOf returns the project folder that a folder is in: the nearest one above with a ".git". It ignores a ".git" in the user's home
-// folder. Without a project, it returns the folder itself.
-func projectOf(folder string) string {
-	if folder == "" {
-		return ""
-	}
-	folder = filepath.Clean(folder)
-	home := homeFolder()
-	for at := folder; at != home && at != filepath.Dir(at); at = filepath.Dir(at) {
-		if _, err := os.Lstat(filepath.Join(at, ".git")); err == nil {
-			return at
-		}
-	}
-	return folder
-}
+// projectOf is [disk.Project] for this user.
+func projectOf(folder string) string { return disk.Project(folder, homeFolder()) }
 
 func homeFolder() string {
 	home, err := os.UserHomeDir()

@@ -25,7 +25,8 @@ const (
 type request struct {
 	id     json.RawMessage
 	op     string
-	text   string // to mask
+	text   string              // to mask
+	labels map[string][]string // of the constitution, for the op effects
 	call   govern.Call
 	result govern.Result
 	size   int
@@ -55,8 +56,12 @@ func parse(line []byte) *request {
 		if r.id == nil || r.text == "" {
 			r.fault = errors.New("a member is missing: mask needs id and text")
 		}
+	case r.op == "effects":
+		if r.id == nil || !filepath.IsAbs(r.call.Folder) {
+			r.fault = errors.New("a member is missing: effects needs id, and folder as an absolute path")
+		}
 	case r.op != "begin" && r.op != "finish" && r.op != "end":
-		r.fault = fmt.Errorf("op is %.40q: it must be begin, finish, end or mask", r.op)
+		r.fault = fmt.Errorf("op is %.40q: it must be begin, finish, end, mask or effects", r.op)
 	case r.call.Session == "" || r.op != "end" && r.call.ID == "" || r.op == "begin" && (r.id == nil || r.call.Tool == ""):
 		r.fault = errors.New("a member is missing: begin needs id, session, call and tool; finish needs session and call; end needs session")
 	case r.call.Folder != "" && !filepath.IsAbs(r.call.Folder):
@@ -107,6 +112,8 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		c.Input, err = govern.ParseInput(value)
 	case "text":
 		r.text, err = stringOf(value, maskBytesMax)
+	case "labels":
+		err = json.Unmarshal(value, &r.labels)
 	case "declared":
 		dec := json.NewDecoder(bytes.NewReader(value))
 		dec.DisallowUnknownFields()

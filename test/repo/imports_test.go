@@ -28,7 +28,7 @@ const (
 	servers = "github.com/hashicorp/... github.com/libp2p/... github.com/cockroachdb/... go.etcd.io/... "
 
 	// What bizra-judge may import, and what it must not link.
-	light = "service/... sdk/go/client sdk/wire guard/... fsm/budget fsm/constitution fsm/detached fsm/effect fsm/federation fsm/memory fsm/session pci " +
+	light = "service/... sdk/go/client sdk/go/shell sdk/wire guard/... fsm/budget fsm/constitution fsm/detached fsm/effect fsm/federation fsm/memory fsm/session pci " +
 		"internal/durable internal/periodic internal/strictyaml internal/words github.com/rogpeppe/go-internal/diff go.yaml.in/yaml/v3 golang.org/x/sys/unix mvdan.cc/sh/v3/syntax"
 	heavy      = servers + "fsm node/... storage/..."
 	startsFast = "bizra-judge starts for each event, so it must start fast"

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 
@@ -9,15 +10,15 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Action describes something that an agent wants to do. The region refuses an action without enough description, so set the first four
-// fields. [Sender.Texts] decides where Input and Description are stored. By default they are outside the ledger, and can be erased.
+// Action describes something that an agent wants to do. The region refuses an action without enough description, so set Operation, Input and
+// Description. [Sender.Texts] decides where Input and Description are stored. By default they are outside the ledger, and can be erased.
 type Action struct {
 	Operation   string // what the agent does, such as "deploy the shop"; it stays in the ledger for ever
-	Type        string // read, write, delete, send, or another word such as execute if the action may do several of these
+	Type        string // read, write, delete, send, or another word if the action may do several of these; default: execute
 	Input       any    // arguments of the action; encoding/json must be able to encode them
 	Description string // for people who read the record
-	// Effects are what the action changes or reads. If they are nil and Input has a member command, [Sender.Effects] derives them.
-	// Any other action of type read needs none.
+	// Effects are what the action changes or reads. If they are nil, they are derived from a command, or signed as
+	// unknown: see [Payload.WithEffects].
 	Effects []effect.Effect
 
 	Task     string // chooses the tier of the budget, such as analyze; default: transform
@@ -40,8 +41,8 @@ func (a Action) Transition(id string, to session.State, via ...session.State) (*
 }
 
 func (a Action) data() map[string]any {
-	data := map[string]any{"operation": a.Operation, "operation_type": a.Type, "intent": a.Operation, "input": a.Input,
-		"meta": map[string]any{"description": a.Description}}
+	data := map[string]any{"operation": a.Operation, "operation_type": cmp.Or(a.Type, "execute"), "intent": a.Operation,
+		"input": a.Input, "meta": map[string]any{"description": a.Description}}
 	if a.Effects != nil {
 		data["effects"] = membersOf(effect.Normalise(a.Effects))
 	}

@@ -30,8 +30,8 @@ type Sender struct {
 	Urgency    string  // REAL_TIME or BATCH; default: REAL_TIME
 	Texts      string  // how free text is sent: [TextsBeside], [TextsNone] or [TextsPlain]; default: TextsBeside
 	// Effects derives the effects of a shell command in a step that declares none. Set it to Effects of package sdk/go/shell.
-	// If it is nil, such a step is not signed: see [ErrNoEffects].
-	Effects func(command pci.Value, labels map[string][]string) ([]effect.Effect, error)
+	// It returns nil for a step without a command. See [Payload.WithEffects].
+	Effects func(operation string, input pci.Value, labels map[string][]string) ([]effect.Effect, error)
 	// Mask hides the secrets in a memory before it is signed. Set it to Mask of package guard/secret. [Client.Remember] needs it.
 	Mask func(text string) string
 }
@@ -116,7 +116,7 @@ func (p *Payload) Session() string {
 }
 
 // Complete adds what the payload left out, and signs it. Actions that do not build on a session's head get data.region.
-// Free text is handled as [Sender.Texts] says, and a shell command as [Payload.WithEffects] says.
+// Free text is handled as [Sender.Texts] says, and missing effects as [Payload.WithEffects] says.
 // This function sends no requests; [Client.Complete] does.
 func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 	if s.Key == nil {
@@ -226,23 +226,49 @@ func (c *Client) Context(ctx context.Context) (Context, error) {
 // ErrNoEffects indicates a step that runs a shell command, but does not say what the command does.
 var ErrNoEffects = errors.New("the step has a command in data.input, but no effects: declare them, or set Sender.Effects to shell.Effects of package sdk/go/shell")
 
-// WithEffects adds data.effects to a transition to computing that has none, if data.input.command is a shell command. It returns all other
-// payloads unchanged. Without [Sender.Effects] it returns [ErrNoEffects], because the region cannot see what a command does.
+// WithEffects adds data.effects to a transition to computing that has none. It returns all other payloads unchanged.
+//
+// [Sender.Effects] derives the effects of a shell command, whatever type the step claims. If that is not set, the error
+// for an input with the member command or cmd is [ErrNoEffects]. Any other step gets the effect [effect.UnknownTool],
+// unless its type is read, write, delete or send.
 func (p *Payload) WithEffects(s Sender, c Context) (*Payload, error) {
-	command, has := p.Data.At("input").Get("command")
-	if _, declared := p.Data.Get("effects"); p.Action != "session.transition" || p.Data.At("to").String() != "computing" || declared || !has {
+	_, declared := p.Data.Get("effects")
+	if p.Action != "session.transition" || p.Data.At("to").String() != "computing" || declared {
 		return p, nil
 	}
-	if s.Effects == nil {
-		return nil, ErrNoEffects
-	}
-	derived := *p
-	effects, err := s.Effects(command, c.Labels)
-	if err == nil {
-		derived.Data, err = withMember(p.Data, "effects", membersOf(effects))
-	}
+
+	effects, err := s.commandEffects(p.Data, c.Labels)
 	if err != nil {
 		return nil, fmt.Errorf("derive the effects of a step: %w", err)
 	}
-	return &derived, nil
+	if effects == nil {
+		effects = []effect.Effect{effect.UnknownTool()}
+
+		// The caller has chosen a type that unknown effects would contradict. The region takes its word for a read,
+		// and asks for the effects of the other types.
+		if len(effect.Undeclared(p.Data.At("operation_type").String(), effects)) > 0 {
+			return p, nil
+		}
+	}
+
+	completed := *p
+	completed.Data, err = withMember(p.Data, "effects", membersOf(effects))
+	if err != nil {
+		return nil, fmt.Errorf("add the effects of a step: %w", err)
+	}
+	return &completed, nil
+}
+
+// commandEffects returns the effects of the command in the data of a step, or nil if it finds no command.
+func (s Sender) commandEffects(data pci.Value, labels map[string][]string) ([]effect.Effect, error) {
+	input := data.At("input")
+	if s.Effects != nil {
+		return s.Effects(data.At("operation").String(), input, labels)
+	}
+
+	// The default rules allow unknown effects, so signing a command as unknown would let it run unexamined.
+	if input.At("command").Kind() != pci.NullKind || input.At("cmd").Kind() != pci.NullKind {
+		return nil, ErrNoEffects
+	}
+	return nil, nil
 }

@@ -58,10 +58,13 @@ type step struct {
 }
 
 // OpenSession opens a session and returns a recorder for it. If the session exists already, the recorder continues it,
-// for example after a restart of the process.
+// for example after a restart of the process. A sender without an AgentID gets the one that the region has for its key.
 func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorder, error) {
 	if s.Key == nil {
 		return nil, errors.New("open a session: no key was given")
+	}
+	if s.AgentID == "" {
+		s.AgentID, _ = c.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
 	}
 	p, err := Opening(id)
 	if err != nil {

@@ -4,24 +4,58 @@ package shell
 
 import (
 	"encoding/json"
-	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/pci"
 )
 
-// Effects returns what a command would do in this process's working directory. The command is a string or a list of words.
-// labels has the patterns of each label of the constitution.
-func Effects(command pci.Value, labels map[string][]string) ([]effect.Effect, error) {
-	var arguments any
-	err1 := json.Unmarshal(command.AppendCanonical(nil), &arguments)
-	dir, err2 := os.Getwd()
-	home, err3 := os.UserHomeDir()
-	if err := errors.Join(err1, err2, err3); err != nil {
-		return nil, err
+// Effects is [EffectsIn] for this process's working directory.
+func Effects(operation string, input pci.Value, labels map[string][]string) ([]effect.Effect, error) {
+	return EffectsIn(".", operation, input, labels)
+}
+
+// EffectsIn returns what the command of a step would do in a folder. labels has the patterns of each label of the
+// constitution. The result is nil if the step has no command, and empty if the command does nothing that matters.
+//
+// A step has a command if its operation is a shell that the guard knows, such as Bash or run_command, or if its input
+// has the member command or cmd. A command is a string or a list of words.
+func EffectsIn(folder, operation string, input pci.Value, labels map[string][]string) ([]effect.Effect, error) {
+	var decoded any
+	if err := json.Unmarshal(input.AppendCanonical(nil), &decoded); err != nil {
+		return nil, fmt.Errorf("read the input: %w", err)
 	}
-	call := guard.Call{Tool: "Bash", Input: map[string]any{"command": arguments}, Dir: dir, Home: home}
-	return guard.Effects(guard.New(guard.Config{Labels: labels}).Examine(call)), nil
+	arguments, isObject := decoded.(map[string]any)
+	if !isObject {
+		arguments = map[string]any{"input": decoded}
+	}
+
+	tool := operation
+	if _, isShell := guard.Subject(operation, arguments); !isShell {
+		if arguments["command"] == nil && arguments["cmd"] == nil {
+			return nil, nil
+		}
+		tool = "Bash"
+	}
+
+	dir, err := filepath.Abs(folder)
+	if err != nil {
+		return nil, fmt.Errorf("find the working directory: %w", err)
+	}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return nil, fmt.Errorf("find the home folder: %w", err)
+	}
+
+	call := guard.Call{Tool: tool, Input: arguments, Dir: dir, Home: home, Project: disk.Project(dir, home)}
+
+	// The disk shows where a link leads and what a script does. But it must not make a command look harmless,
+	// because the caller may run it in another folder.
+	byText := guard.New(guard.Config{Labels: labels}).Examine(call)
+	byDisk := guard.New(guard.Config{Labels: labels, Look: true}).Examine(call)
+	return guard.Effects(append(byText, byDisk...)), nil
 }

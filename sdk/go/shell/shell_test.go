@@ -3,8 +3,13 @@ package shell_test
 import (
 	"encoding/json"
 	"errors"
+	"os"
+	"slices"
+	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/shell"
 )
@@ -19,22 +24,23 @@ func TestEffects(t *testing.T) {
 	if none, err := new(client.Policy).Context(); err != nil || none.Labels != nil {
 		t.Errorf("without a constitution: labels %v, %v", none, err)
 	}
+	const unknown = `[{"does":"run","what":"unknown","where":"unknown"}]`
 	for name, c := range map[string]struct{ payload, want string }{
 		"a command":             {`{"action":"session.transition","data":{"to":"computing","input":{"command":"rm -rf /"}}}`, `[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`},
 		"a list of words":       {`{"action":"session.transition","data":{"to":"computing","input":{"command":["rm","-rf","/"]}}}`, `[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`},
 		"declared already":      {`{"action":"session.transition","data":{"to":"computing","effects":[],"input":{"command":"rm -rf /"}}}`, `[]`},
 		"another state":         {`{"action":"session.transition","data":{"to":"active","input":{"command":"rm -rf /"}}}`, ``},
 		"another action":        {`{"action":"session.open","data":{"to":"computing","input":{"command":"rm -rf /"}}}`, ``},
-		"no command":            {`{"action":"session.transition","data":{"to":"computing","input":{"city":"Lisbon"}}}`, ``},
-		"an input that is text": {`{"action":"session.transition","data":{"to":"computing","input":"rm -rf /"}}`, ``},
-		"no input":              {`{"action":"session.transition","data":{"to":"computing"}}`, ``},
+		"no command":            {`{"action":"session.transition","data":{"to":"computing","input":{"city":"Lisbon"}}}`, unknown},
+		"an input that is text": {`{"action":"session.transition","data":{"to":"computing","input":"rm -rf /"}}`, unknown},
+		"no input":              {`{"action":"session.transition","data":{"to":"computing"}}`, unknown},
 		"an odd state":          {`{"action":"session.transition","data":{"to":1,"input":{"command":"rm"}}}`, ``},
 	} {
 		p, err := client.ParsePayload([]byte(c.payload))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := p.WithEffects(client.Sender{}, known); errors.Is(err, client.ErrNoEffects) != (len(c.want) > len("[]")) {
+		if _, err := p.WithEffects(client.Sender{}, known); errors.Is(err, client.ErrNoEffects) != strings.Contains(c.want, "delete") {
 			t.Errorf("%s, without Sender.Effects: %v", name, err)
 		}
 		if p, err = p.WithEffects(client.Sender{Effects: shell.Effects}, known); err != nil {
@@ -46,6 +52,34 @@ func TestEffects(t *testing.T) {
 		}
 		if got != c.want {
 			t.Errorf("%s: effects %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+// A client sees what a hook sees: the root of the project, and its scripts.
+func TestEffectsInAProject(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	folder := home + "/shop/tools"
+	err := errors.Join(
+		os.MkdirAll(home+"/shop/.git", 0o700),
+		os.MkdirAll(folder, 0o700),
+		os.WriteFile(folder+"/tidy.sh", []byte("rm -rf ~\n"), 0o700),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for command, want := range map[string]effect.Effect{
+		"echo y > ../notes.txt": {Does: "write", What: "files", Where: "project"},
+		"sh tidy.sh":            {Does: "delete", What: "files", Where: "home", Whole: true, Lost: true},
+	} {
+		input, err := pci.FromGo(command)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := shell.EffectsIn(folder, "Bash", input, nil); !slices.Contains(got, want) {
+			t.Errorf("%s has the effects %v (%v), want %v among them", command, got, err, want)
 		}
 	}
 }

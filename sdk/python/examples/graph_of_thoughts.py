@@ -63,7 +63,7 @@ def ask(model: str, terms: Terms, options: list[Thought]) -> tuple[Thought, str]
 
 def solve(client: Client, start: Receipt, terms: Terms, model: str | None) -> str | None:
     def work(tip: Receipt, what: str, worth: float, **facts: object) -> Receipt:
-        tip = client.step(tip, "computing", what, "a step in the game of 24", input=facts)
+        tip = client.step(tip, "computing", what, "a step in the game of 24", input=facts, operation_type="read")
         return client.step(tip, "validated", what, "the score of that step", observation=worth)
 
     untried, merged = sorted(thoughts(terms), key=lambda t: -score(t.after(terms))), list[Thought]()

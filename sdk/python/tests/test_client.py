@@ -1,6 +1,7 @@
 """The client, against real regions and against nodes that fail. Run it under test/sdk/laptop."""
 
 import asyncio
+import copy
 import json
 import re
 import subprocess
@@ -11,6 +12,7 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 from urllib.request import urlopen
 
 import pytest
@@ -107,7 +109,7 @@ def test_branches_merge_and_rollback(federation: tuple[str, Path]) -> None:
         back = c.rollback(c.step(ideas[2], "failed", "score", "no airport"), start, "a dead end")
         assert (merged.state, back.state) == ("validated", "active")
         again = c.step(merged, "computing", "book", "buy the ticket")  # through committed and active
-        assert c.attested(again).members["finality"] == "attested"
+        assert c.attested(again).finality == "attested"
         record = verify(c.bundle(again), document)
         assert record.accepted and record.attested
         assert c.attested(again, wait="root").members["finality"] == "root"  # a federation without a parent is a root
@@ -157,6 +159,54 @@ def test_refusal_has_its_code_and_reason(client: Client) -> None:
     with pytest.raises(Error) as alone:
         client.attested(client.open())
     assert alone.value.status == 409
+
+
+STEPS = json.loads((SDK.parents[1] / "test/testdata/vectors/steps.json").read_text())["cases"]
+
+
+@pytest.mark.parametrize("case", STEPS, ids=lambda case: case["name"])
+def test_signs_the_same_effects_as_other_clients(client: Client, case: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    opened = client.open()
+    submit = Mock(wraps=client._submit)
+    monkeypatch.setattr(client, "_submit", submit)
+
+    reason = ""
+    try:
+        client.step(opened, "computing", description="A step of a test.", **case["given"])
+    except Refused as refused:
+        reason = refused.reason
+
+    data = json.loads(submit.call_args.args[0].submission)["proof"]["payload"]["data"]
+    signed = {name: data[name] for name in ("operation_type", "effects") if name in data}
+    assert (signed, reason) == (case["signed"], case["reason"])
+
+
+def test_no_command_is_signed_without_the_guard(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bizra._guard.guard.running", None)
+    monkeypatch.setattr("bizra._guard.guard.command", ["/missing/bizra-guard"])
+    with pytest.raises(FileNotFoundError):
+        client.step(client.open(), "computing", "tidy", "clean up", input={"command": "rm -rf ~"})
+
+    proof = client.sign("session.transition", {"to": "computing", "input": "Oslo"}, client.open())
+    assert b'"what":"unknown"' in proof.submission
+
+
+def test_finds_the_name_of_a_registered_key(tmp_path: Path) -> None:
+    bizra("federation", "new", "--name", "f", "--regions", "eu", "--voters", "1", "--out", tmp_path)
+    key = Key()
+    with serving("node", "--home", tmp_path / "eu-1", "--listen", "/ip4/127.0.0.1/tcp/0") as url, Client(key, url) as c:
+        with pytest.raises(Refused, match="not registered"):
+            c.open()
+
+        operator = ["--node", url, "--operator-key", tmp_path / "operators/eu.key"]
+        bizra("agent", "register", *operator, "--owner", "acme", "--agent", f"planner={key.public}")
+        assert c.open().agent_id == "planner"
+
+
+def test_members_of_a_receipt_are_attributes(client: Client) -> None:
+    receipt = copy.deepcopy(client.open())
+    assert (receipt.finality, receipt.index) == ("committed", receipt.members["index"])
+    assert not hasattr(receipt, "finalty")
 
 
 def test_signs_again_under_new_rules(client: Client) -> None:

@@ -121,13 +121,17 @@ class Guard:
                 self.running = Child(self.command or find_program(), self.timeout)
             return self.running
 
-    def mask(self, text: str) -> str:
-        """Returns a text without its secrets. It blocks."""
+    def ask(self, request: Message) -> Message:
+        """Returns the answer to a request. It blocks."""
         child = self.child()
         try:
-            answer = child.ask({"op": "mask", "text": text}).result(child.timeout)
+            return child.ask(request).result(child.timeout)
         except futures.TimeoutError:
             raise ConnectionError(child.give_up()) from None
+
+    def mask(self, text: str) -> str:
+        """Returns a text without its secrets. It blocks."""
+        answer = self.ask({"op": "mask", "text": text})
         if answer.get("decision") != "masked":
             raise ValueError(f"the guard did not mask the text, so it is not stored: {answer.get('reason')}")
         return str(answer["text"])

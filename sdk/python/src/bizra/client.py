@@ -5,6 +5,7 @@ import secrets
 import time
 import uuid
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from hashlib import sha256
@@ -12,6 +13,7 @@ from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
 
 from ._canonical import SIGNED_FIELDS, Object, canonical, envelope_digest, text_digest
+from ._effects import effects_of, normalized
 from ._guard import guard
 from ._http import Answer, Awaiting, Blocking, Error, Nodes, Steps, operation
 from ._key import Key
@@ -20,6 +22,8 @@ __all__ = ["ApprovalNeeded", "AsyncClient", "Client", "Error", "Key", "Proof", "
 
 _Wait = Literal["attested", "root"]
 _MEMORY_BYTES_MAX = 4096
+_AGENT_PAGES_MAX = 10  # in which a key is looked up
+_PAGE_ITEMS_MAX = 500
 
 # A step passes through these states by itself if it cannot reach its goal directly.
 _ONWARD = {"init": "active", "validated": "committed", "committed": "active", "suspended": "resumed", "failed": "recovered"}
@@ -41,6 +45,13 @@ class Receipt:
     session: str
     state: str
     members: Object = field(repr=False)  # all of them, such as `index`, `finality`, `fate` and `budget`
+
+    def __getattr__(self, name: str) -> Any:
+        """Makes each member an attribute, as in `receipt.finality`."""
+        members = vars(self).get("members", {})  # copy and pickle ask for attributes before they set any
+        if name not in members:
+            raise AttributeError(f"this receipt has no {name!r}, only {', '.join(members)}")
+        return members[name]
 
 
 class Refused(Error):
@@ -98,6 +109,18 @@ def _detach(data: Object, names: Sequence[str], texts: list[Object]) -> Object:
     return data
 
 
+def _with_effects(action: str, data: Object, policy: Object) -> Steps[Object]:
+    """Returns the data of a proof with the effects to sign."""
+    data = dict(data)
+    effects = data.pop("effects", None)
+    if effects is None and action == "session.transition" and data.get("to") == "computing":
+        effects = yield lambda: effects_of(data, policy["constitution"].get("labels", {}))
+
+    if effects is not None:
+        data["effects"] = normalized(effects)
+    return data
+
+
 class _Operations(Nodes):
     def __init__(
         self,
@@ -113,11 +136,14 @@ class _Operations(Nodes):
     ) -> None:
         """`nodes` are URLs of one region. The default is $BIZRA_NODE, the region of `bizra up`, or that of `bizra dev`.
 
-        `agent_id` is the key's name, if an operator registered it. `ihsan` and `snr` are the scores that proofs claim.
+        `agent_id` is the key's name, by default the one that the region has for it.
+        `ihsan` and `snr` are the scores that proofs claim.
         """
         super().__init__(nodes, retries)
         self.key, self.agent_id, self.ihsan, self.snr = key, agent_id or "agent-" + key.public[:16], ihsan, snr
         self._type, self._token, self._policy = agent_type, token or os.environ.get("BIZRA_TOKEN"), Object()
+        self._id_given = bool(agent_id)
+        self._id_looked_up = False
 
     def _get(self, path: str, **query: Any) -> Steps[Answer]:
         answer = yield from self._request(path, self._token, **query)
@@ -135,9 +161,37 @@ class _Operations(Nodes):
         self._policy = policy
         return policy
 
+    def _registered_id(self) -> Steps[str | None]:
+        """Returns the name under which the region has registered the key, or None."""
+        with suppress(Error):  # most keys have their default name, which saves reading the list
+            agent = (yield from self._get("/v1/agents/" + quote(self.agent_id, safe=""))).json()
+            if agent.get("public_key") == self.key.public:
+                return self.agent_id
+
+        query: Object = {"limit": _PAGE_ITEMS_MAX}
+        for _ in range(_AGENT_PAGES_MAX):
+            page = (yield from self._get("/v1/agents", **query)).json()
+            for agent in page.get("agents") or []:
+                if agent["public_key"] == self.key.public:
+                    return str(agent["agent_id"])
+            if not page.get("next"):
+                break
+            query["after"] = page["next"]
+        return None
+
+    def _identify(self) -> Steps[None]:
+        if self._id_given or self._id_looked_up:
+            return
+        with suppress(Error):  # a wrong id gets a refusal that names the right one
+            self.agent_id = (yield from self._registered_id()) or self.agent_id
+        self._id_looked_up = True
+
     def _sign(self, action: str, data: Object, parent: Receipt | None = None) -> Steps[Proof]:
         """Signs any action of docs/reference/protocol.md, without submitting it. A step names its `parent`."""
         policy, texts = (yield from self._rules()), list[Object]()
+        yield from self._identify()
+        data = yield from _with_effects(action, data, policy)
+
         data = _detach(({"session": parent.session} if parent else {"region": policy["region"]}) | data, ["reason"], texts)
         if action == "memory.store":
             data = _detach(data, ["text"], texts)
@@ -170,6 +224,8 @@ class _Operations(Nodes):
         except Refused as refused:
             if refused.name == "REJECT_POLICY_MISMATCH":
                 self._policy = {}
+            if refused.name == "REJECT_ROLE_VIOLATION":  # an operator may register the key before the next proof
+                self._id_looked_up = False
             raise
         except Error as error:
             raise Undecided(error, proof) from None
@@ -192,13 +248,16 @@ class _Operations(Nodes):
 
     @operation
     def step(self, /, parent: Receipt, to: str, operation: str, description: str, **data: Any) -> Steps[Receipt]:
-        """Goes on to a state. `data` has further members of `session.transition`, such as `input`, `observation` or `effects`."""
+        """Goes on to a state. `data` has further members of `session.transition`, such as `input`, `observation` or `effects`.
+
+        Without `effects`, a step to computing gets those of its command, or else is signed as unknown.
+        """
         via, state = [], parent.state
         ends = ("validated",) if to == "failed" else ("init", "committed", "suspended", "failed") if to == "terminated" else ()
         while state not in ends and (state := _ONWARD.get(state, to)) != to:
             via.append(state)
         data["meta"] = {"description": description} | data.get("meta", {})
-        usual = {"to": to, "operation": operation, "operation_type": "read", "input": {}} | ({"via": via} if via else {})
+        usual = {"to": to, "operation": operation, "operation_type": "execute", "input": {}} | ({"via": via} if via else {})
         return self._record("session.transition", usual | data, parent)
 
     @operation
