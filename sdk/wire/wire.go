@@ -60,9 +60,10 @@ type (
 	Trade = outcome.Trade
 	// Epoch is a settlement of a market.
 	Epoch = outcome.Epoch
-	// Quota is how much an agent has added to the ledger in a minute or a day, and how much it may add.
+	// Numbering says which records of one machine the region has.
 	Numbering = outcome.Numbering
-	Quota     = outcome.Quota
+	// Quota is how much an agent has added to the ledger in a minute or a day, and how much it may add.
+	Quota = outcome.Quota
 	// Pattern is a pattern that an agent learned and published.
 	Pattern = outcome.Pattern
 )
