@@ -230,7 +230,7 @@ func TestJoinTeam(t *testing.T) {
 		t.Errorf("with a wrong port, bizra join ends with %d and prints\n%s%s", code, out, stderr)
 	}
 	out := u.must("join", node.Ready.Address)
-	u.awaitAnswer("does not know this machine")
+	u.awaitHookAnswer("does not know this machine")
 	if answer := u.event("PreToolUse", "c3", "rm -rf /usr/lib"); !strings.Contains(answer, `"deny"`) {
 		t.Errorf("before the laptop is registered, deleting the system is answered %s, want a denial", answer)
 	}
@@ -250,7 +250,7 @@ func TestJoinTeam(t *testing.T) {
 		return strings.Fields(strings.NewReplacer("\\\n", " ", "FILE", team.Operator, "URL", node.Ready.HTTP).Replace(command))[1:]
 	}
 	u.must(operate(out)...) // the operator may use bizra on the same machine
-	u.awaitAnswer("{}")
+	u.awaitHookAnswer("{}")
 	u.call("c2", "git diff")
 	u.awaitRecorded(node.Client(), 1) // the call before joining stays in the laptop's own ledger
 	if out := u.must("join"); !strings.HasPrefix(out, "new records go to region acme of acme\n") {
@@ -316,11 +316,11 @@ func TestJoinTeam(t *testing.T) {
 	// Revoking the machine stops all its agents.
 	other.must("agent", "revoke", "other", "--node", node.Ready.HTTP, "--operator-key", team.Operator)
 	other.event("PostToolUse", "c3", "go test ./...")
-	other.awaitAnswer("or has revoked it")
+	other.awaitHookAnswer("or has revoked it")
 }
 
-// awaitAnswer asks about a harmless call, which never runs, until the hook's answer has a text.
-func (u *user) awaitAnswer(want string) {
+// awaitHookAnswer asks about a harmless call, which never runs, until the hook's answer has a text.
+func (u *user) awaitHookAnswer(want string) {
 	u.t.Helper()
 	Await(u.t, "wait until the hook answers "+want, func(context.Context) error {
 		if answer := u.event("PreToolUse", "probe", "git status"); !strings.Contains(answer, want) {
