@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
+	"github.com/bizra/bizra/guard/label"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/shell"
 )
@@ -59,30 +60,30 @@ func (d *Declaration) label(in input) string {
 }
 
 // addDeclared adds the effect and the label of a call's declaration, and the write of its annotation.
-func (g *Guard) addDeclared(c Call, found []Finding) []Finding {
+func (g *Guard) addDeclared(c Call, found []Finding, matcher *label.Matcher) []Finding {
 	add := func(f Finding) {
 		if !slices.ContainsFunc(found, func(o Finding) bool { return o.Effect == f.Effect }) {
 			found = append(found, f)
 		}
 	}
 	if d := c.Declared; d != nil {
-		label := d.label(c.Input)
+		declared := d.label(c.Input)
 		if e, ok := declaredEffects[d.does(c.Input)]; ok {
 			t := &tool{in: input{}}
 			t.in.collect("", c.Input, 0)
 			text := c.Tool + " " + t.named()
-			e.Labels = g.label(text).Union(effect.Labels(label))
+			e.Labels = matcher.Text(text).Union(effect.Labels(declared))
 			add(Finding{Effect: e, Part: part(text)})
 		}
 		// A label with patterns names a system, and never exempts from a rule. So all effects get it, beside the labels that they have.
-		for _, l := range g.labels {
-			if len(l.patterns) == 0 || l.name != label && l.name != d.Label {
+		for _, name := range []string{declared, d.Label} {
+			if len(g.labels[name]) == 0 {
 				continue
 			}
 			before := found
 			found = nil
 			for _, f := range before {
-				f.Labels = f.Labels.Union(effect.Labels(l.name))
+				f.Labels = f.Labels.Union(effect.Labels(name))
 				add(f)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/disk"
+	"github.com/bizra/bizra/guard/label"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/programs"
@@ -43,12 +44,13 @@ type Finding struct {
 	effect.Effect
 	Part   string `json:"part,omitempty"`
 	Advice string `json:"-"` // if it is set, it explains a denial better than the message of the rule
+
+	unplaced bool // see [shell.Shell.Unplaced]
 }
 
 // Config configures a guard. The zero value is valid.
 type Config struct {
-	// Labels maps each label to its patterns, in which * matches any text. A pattern must match a path, host or name that an
-	// effect concerns, or a whole word of it: "prod" matches shop-prod but not products.
+	// Labels maps each label to its patterns for paths, hosts, branches and other names; see package label.
 	Labels map[string][]string
 	// Look lets the guard read files of this machine to settle doubtful cases: it follows links, reads the project's scripts
 	// that a call runs, and checks in git's files whether work is committed.
@@ -59,29 +61,13 @@ const partBytesMax = 120
 
 // Guard examines calls. It may be used concurrently.
 type Guard struct {
-	labels []label
+	labels map[string][]string
 	look   bool
 	visit  func(path string, runs bool) // see [Guard.Visit]
 }
 
-type label struct {
-	name     string
-	patterns []string
-}
-
 // New returns a guard.
-func New(cfg Config) *Guard {
-	g := &Guard{look: cfg.Look}
-	for name, patterns := range cfg.Labels {
-		l := label{name: name}
-		for _, p := range patterns {
-			l.patterns = append(l.patterns, strings.ToLower(p))
-		}
-		g.labels = append(g.labels, l)
-	}
-	slices.SortFunc(g.labels, func(a, b label) int { return cmp.Compare(a.name, b.name) })
-	return g
-}
+func New(cfg Config) *Guard { return &Guard{labels: cfg.Labels, look: cfg.Look} }
 
 // everything is the effect of code that the guard cannot follow.
 var everything = effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}
@@ -97,6 +83,7 @@ func (g *Guard) Examine(c Call) (found []Finding) {
 		c.Project = c.Dir
 	}
 	var all []shell.Finding
+	var matcher *label.Matcher
 	inputs, complete := readings(c.Tool, c.Input)
 	if !complete {
 		all = append(all, shell.Finding{Effect: everything, Part: c.Tool})
@@ -106,35 +93,39 @@ func (g *Guard) Examine(c Call) (found []Finding) {
 			c := c
 			c.Input, c.Dir = in, dir
 			s := g.follow(c, false)
-			if all = append(all, s.Findings...); s.Branched {
-				all = append(all, g.follow(c, true).Findings...)
+			if matcher == nil {
+				matcher = label.New(g.labels, s.Map, s.Disk)
+			}
+			all = append(all, labeled(s, matcher)...)
+			if s.Branched {
+				all = append(all, labeled(g.follow(c, true), matcher)...)
 			}
 		}
 	}
-	labels := map[string]effect.Labels{} // by text, because many effects of a command have the same one
 	for _, f := range all {
-		for _, text := range append(f.Targets, f.Subject) {
-			label, known := labels[text]
-			if !known {
-				label = g.label(text)
-				labels[text] = label
-			}
-			f.Labels = f.Labels.Union(label)
-		}
-		if !slices.ContainsFunc(found, func(o Finding) bool { return o.Effect == f.Effect }) {
-			found = append(found, Finding{f.Effect, part(f.Part), f.Advice})
+		at := slices.IndexFunc(found, func(o Finding) bool { return o.Effect == f.Effect })
+		if at < 0 {
+			found = append(found, Finding{Effect: f.Effect, Part: part(f.Part), Advice: f.Advice, unplaced: f.Unplaced})
+		} else if f.Unplaced {
+			found[at].unplaced = true
 		}
 	}
-	found = g.addDeclared(c, found)
+	found = g.addDeclared(c, found, matcher)
 	slices.SortStableFunc(found, func(a, b Finding) int { return effect.BySeverity(a.Effect, b.Effect) })
 	return found
 }
 
 // Visit calls f with each folder in which a command of the call runs, and with each path that the call may name. A path need not exist.
-func (g *Guard) Visit(c Call, f func(path string, runs bool)) {
+// It returns the effects that may happen outside the project, in places that f has not seen.
+func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect.Effect) {
 	visiting := *g
 	visiting.visit = f
-	visiting.Examine(c)
+	for _, finding := range visiting.Examine(c) {
+		if finding.unplaced {
+			unplaced = append(unplaced, finding.Effect)
+		}
+	}
+	return unplaced
 }
 
 // follow follows a call in a new shell, see [shell.Call.Cautious].
@@ -165,34 +156,6 @@ func (g *Guard) follow(c Call, cautious bool) *shell.Shell {
 	return s
 }
 
-// label returns the labels with a pattern that matches the text, or one of its paths, hosts, names or words.
-func (g *Guard) label(text string) (labels effect.Labels) {
-	if text == "" || len(g.labels) == 0 {
-		return ""
-	}
-	text = strings.ToLower(mark.Readable(text))
-	names := []string{text}
-	for path := range strings.FieldsSeq(text) {
-		names = append(names, path)
-		for name := range strings.FieldsFuncSeq(path, func(r rune) bool { return strings.ContainsRune("/:@=,;&?#|'\"`()[]{}<>", r) }) {
-			names = append(names, name)
-			if len(name) > 2 && name[0] == '-' { // mysql -hdb1
-				names = append(names, name[2:])
-			}
-		}
-	}
-	names = append(names, strings.FieldsFunc(text, func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') })...)
-	for _, l := range g.labels {
-		for _, p := range l.patterns {
-			somewhere := place.Glob("*"+p+"*", text) // a fast check first, because there may be thousands of names
-			if somewhere && slices.ContainsFunc(names, func(name string) bool { return place.Glob(p, name) }) {
-				labels = labels.Union(effect.Labels(l.name))
-			}
-		}
-	}
-	return labels
-}
-
 // part shortens a piece of a call for display: one line without credentials.
 func part(text string) string {
 	text = text[:min(len(text), 10*partBytesMax)] // long enough to contain every credential that begins within the limit
@@ -211,6 +174,9 @@ func Effects(findings []Finding) []effect.Effect {
 		if !slices.Contains(all, f.Effect) {
 			all = append(all, f.Effect)
 		}
+	}
+	if len(all) > effect.Max {
+		all = mergeLabels(all)
 	}
 	if len(all) > effect.Max {
 		all = append(all[:effect.Max-1], everything)

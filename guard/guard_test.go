@@ -106,7 +106,7 @@ func TestLabelledChanges(t *testing.T) {
 		"kubectl --context web5 get pods", "kubectl config use-context web5", "curl https://web5/users", "terraform plan -var-file=web5.tfvars", "aws --profile web5 s3 ls",
 		"aws --profile web5 s3 cp s3://b/a .", "ansible web5 -m ping", "docker run --name web5 nginx", "ssh web6 systemctl restart nginx", "psql -h test-db1 -f migrate.sql",
 		"sshpass -p x ssh web5 uptime", "sshpass -p x scp web5:/srv/a .", "pdsh -w web5 uptime", "systemctl -H web5 status nginx", "sftp web5:/srv/a .", "sftp web5 <<< 'get x'",
-		"lftp -e 'mirror a' web5", "git fetch web5:/srv/a.git", "git push origin web5", "git push -n web5:/srv/a.git", "pg_restore -l web5.dump", "pg_dump -h orders-db1 x",
+		"lftp -e 'mirror a' web5", "git fetch web5:/srv/a.git", "git push origin web5:topic", "git push -n web5:/srv/a.git", "pg_restore -l web5.dump", "pg_dump -h orders-db1 x",
 		"mysqladmin -h orders-db1 status", "docker -H web5 compose -f a.yaml ps", "docker -H web5 image ls", "docker -H web5 stats", "docker -H web5 cp shop:/a .",
 	} {
 		found := g.Examine(bash(command))

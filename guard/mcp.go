@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/programs"
@@ -43,6 +44,7 @@ func remote(s *shell.Shell, server, name string, in input, guess bool) {
 	s.Name(name + " " + t.named())
 	t.files()
 	t.git()
+	t.touchTargets()
 	if !guess {
 		t.forgetName()
 	}
@@ -289,6 +291,31 @@ func (t *tool) files() {
 	case match.Any(t.words, "move", "rename"):
 		t.Command([]string{"mv", path, t.in.text("destination", "dest", "target", "new_path", "to")}, "")
 	}
+}
+
+// touchTargets records the files, hosts and branches in the arguments, for labels. Unless its name says that it reads,
+// the tool may change them.
+func (t *tool) touchTargets() {
+	for _, url := range urlsIn(t.named()) {
+		t.TouchHost(url)
+	}
+
+	does := "write"
+	if reads(t.words) || act.Parse(t.name).Verb == "read" {
+		does = "read"
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(t.in)) {
+		if isProse(key) || !match.Any(act.Words(key), "path", "paths", "file", "files", "filename", "filepath") {
+			continue
+		}
+		for _, file := range t.in.list(key) {
+			t.TouchFile(does, file, false)
+		}
+	}
+
+	history := effect.Effect{Does: does, What: "history", Where: "remote"}
+	t.Touch(shell.Finding{Effect: history, Branches: t.in.list("branch")})
 }
 
 // git examines a tool that is named after a command of git.

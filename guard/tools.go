@@ -150,6 +150,7 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 			s.Shown(s.Read(p))
 		}
 	case "grep":
+		s.TouchFile("read", cmp.Or(in.text(pathNames...), "."), true)
 		if mode := in.text("output_mode"); mode == "content" || name != "Grep" && (mode == "" || name != "grep" && name != "rg") { // the others have no modes
 			globs := strings.FieldsFunc(in.text("glob", "include"), func(r rune) bool { return strings.ContainsRune("{,} ", r) }) // {.env,*.ts}
 			for _, p := range append(globs, in.text(pathNames...)) {
@@ -164,6 +165,9 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 		}
 	case "webfetch":
 		if address := in.text("url", "prompt"); address != "" {
+			for _, url := range urlsIn(address) { // a prompt may have several
+				s.TouchHost(url)
+			}
 			s.Shown(s.Command([]string{"curl", address}, ""))
 			if secret.In(address) {
 				report(s, "send", "secret", "remote", true, address)
@@ -177,6 +181,10 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 			unexplained(s, server, name)
 		}
 	}
+}
+
+func urlsIn(text string) []string {
+	return slices.DeleteFunc(strings.Fields(text), func(word string) bool { return !strings.Contains(word, "://") })
 }
 
 // split returns the server and the tool of an MCP tool name: mcp__server__name or mcp_server_name.
@@ -277,7 +285,8 @@ func write(s *shell.Shell, file, text string) {
 	if e.What == "files" && e.Where == "home" && sameRepository(s, file) {
 		e.Where = "project"
 	}
-	s.Report(e, file)
+	s.ReportFile(e, file, false)
+	s.TouchFile("write", file, false)
 	s.Configures(file, text)
 	sample := isSample(rel)
 	if at.What != "secret" && hasSecret(text, sample) {

@@ -55,7 +55,7 @@ composite:
   fidelity: effects
 
 # A guard gives an effect every label of which a pattern matches the path,
-# host or name concerned; * stands for any text. Rules select it by `label`.
+# host, branch or name concerned. Paths follow gitignore. Rules select it by `label`.
 labels:
   production: [prod, production, prd, live]
   # A request to a model has the label of its tier. To forbid a tier, add `deny: {label: model-pool}`.

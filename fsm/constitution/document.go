@@ -57,7 +57,7 @@ type Constitution struct {
 	Spending   budget.Limits // on calls of models
 	Breaker    Breaker
 	Composite  Composite
-	// Labels maps each label to patterns, in which * matches any text. A guard adds the label to effects that match one.
+	// Labels maps each label to patterns for paths, hosts and names. A guard adds the label to effects that match one.
 	Labels map[string][]string
 	Rules  []effect.Rule // if equally strict rules match, the first one decides
 }

@@ -30,6 +30,7 @@ const (
 // Disk reads files. Paths are absolute and in Unix form. It must not be used concurrently. A nil disk knows nothing.
 type Disk struct {
 	looks, bytes int
+	entries      int // of folders, see [Disk.Glob]
 	until        time.Time
 	mounts       []mount
 	project      string
@@ -60,6 +61,11 @@ func (d *Disk) may(p string) bool {
 	if d.looks++; d.looks > looksMax || d.late() || !strings.HasPrefix(p, "/") {
 		return false
 	}
+	return d.local(p)
+}
+
+// local reports whether a path is on a local file system.
+func (d *Disk) local(p string) bool {
 	p = d.actual(p)
 	local, longest := true, 0
 	for _, m := range d.mounts {

@@ -18,6 +18,7 @@ func remove(s *shell.Shell, name string, tree bool) {
 	if name == "" {
 		return
 	}
+	s.TouchFile("delete", name, tree)
 	if match.HasPrefix(strings.ToLower(name), "hklm:", "hkcu:", "hkey_", "registry::") {
 		report(s, "write", "system", "system", tree, name)
 		return
@@ -70,7 +71,7 @@ func remove(s *shell.Shell, name string, tree bool) {
 	if e.Where == "project" && (e.What == "source" || e.What == "files") && s.Disk.Committed(s.Project(), []string{p}, true) {
 		e.Lost = false
 	}
-	s.Report(e, p)
+	s.ReportFile(e, name, tree)
 }
 
 func isProgram(p string) bool {
@@ -193,6 +194,7 @@ func move(s *shell.Shell, args []string, _ string) string {
 	}
 	s.Moved = append(s.Moved, s.Real(to))
 	for _, p := range o[:len(o)-1] {
+		s.TouchFile("delete", p, true)
 		at := s.At(p)
 		switch at.What {
 		case "guard":
@@ -234,6 +236,8 @@ func copyFiles(s *shell.Shell, args []string, _ string) string {
 
 // transfer records that a file is copied to another one.
 func transfer(s *shell.Shell, from, to string) {
+	s.TouchFile("read", from, true)
+	touchCopy(s, from, to)
 	if at := s.At(to); strings.HasSuffix(to, "/") || at.What == "files" && at.Whole {
 		to = strings.TrimSuffix(to, "/") + "/" + path.Base(from)
 	}
@@ -261,6 +265,7 @@ func link(s *shell.Shell, args []string, _ string) string {
 		folder, o = last(o), o[:len(o)-1]
 	}
 	for _, target := range o {
+		touchCopy(s, target, folder)
 		name := folder
 		if at := s.At(name); at.What == "files" && at.Whole || len(o) > 1 || strings.HasSuffix(name, "/") || name == "." {
 			name += "/" + path.Base(target)
@@ -285,6 +290,7 @@ func rsync(s *shell.Shell, args []string, in string) string {
 		return ""
 	}
 	to := o[len(o)-1]
+	touchSynced(s, args, o[:len(o)-1], to)
 	if from := s.At(o[0]); has(args, "--remove-source-files") && from.Where == "home" && from.Whole {
 		report(s, "delete", "files", "home", false, o[0])
 	}

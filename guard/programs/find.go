@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -29,6 +30,9 @@ func pack(s *shell.Shell, args []string, _ string) string {
 		}
 		if has(args, "--recursive-unlink") {
 			s.Lose(to)
+		}
+		if to == "" && !has(args, "-t|-l|--list") {
+			s.TouchFile("write", "./"+mark.New(mark.Some, ""), false)
 		}
 		if to != "" && !has(args, "-t|-l|--list") {
 			unpack(s, to, has(args, "-aoa|--overwrite|--unlink-first"))
@@ -53,6 +57,9 @@ func pack(s *shell.Shell, args []string, _ string) string {
 	}
 	if archive == "-" || archive == "" {
 		return secrets + content
+	}
+	if !match.In(args[0], compressors...) {
+		s.TouchFile("write", archive, false)
 	}
 	if secrets != "" {
 		s.Files[s.Real(archive)] = secrets
@@ -90,6 +97,10 @@ func list(s *shell.Shell, args []string, _ string) string {
 // find returns the paths that find would print, and follows its deletions and commands.
 func find(s *shell.Shell, args []string, _ string) string {
 	args = args[1:]
+	followsLinks := match.Any(args, "-L", "-follow")
+	for match.In(first(args), "-H", "-L", "-P", "-E") {
+		args = args[1:]
+	}
 	var roots []string
 	for len(args) > 0 && (args[0] == "" || args[0][0] != '-' && args[0] != "(" && args[0] != "!") {
 		roots = append(roots, args[0])
@@ -99,14 +110,116 @@ func find(s *shell.Shell, args []string, _ string) string {
 		roots = []string{"."}
 	}
 	roots = slices.DeleteFunc(roots, func(r string) bool { return r == "" }) // find "" finds nothing
+	if followsLinks {
+		roots = append(roots, s.LinkedFrom(roots)...)
+	}
+
+	var out strings.Builder
+	alternatives := alternativesOf(args)
+	if len(alternatives) > alternativesMax {
+		report(s, "run", "code", "unknown", true, "find")
+		alternatives = alternatives[:alternativesMax]
+	}
+	for _, expr := range alternatives {
+		out.WriteString(findBy(s, slices.Clone(roots), expr, skipsGit(args)))
+	}
+	return out.String()
+}
+
+// alternativesMax is the number of alternatives of one find that are followed.
+const alternativesMax = 64
+
+func isFindAction(word string) bool {
+	return match.In(word, "-delete", "-exec", "-execdir", "-ok", "-okdir", "-fprint", "-fls", "-fprintf")
+}
+
+// alternativesOf splits an expression of find into ones that have one name and one action each.
+func alternativesOf(expr []string) (all [][]string) {
+	for len(expr) > 0 && len(all) <= alternativesMax {
+		at := slices.IndexFunc(expr, isFindAction)
+		if at < 0 {
+			break
+		}
+
+		end := at + 1
+		for end < len(expr) && expr[at] != "-delete" && !match.In(expr[end-1], ";", "+") {
+			end++
+		}
+		for _, tests := range testsByName(expr[:at]) {
+			all = append(all, slices.Concat(tests, expr[at:end]))
+		}
+		expr = slices.Concat(expr[:at], expr[end:]) // a later action gets the same files
+	}
+
+	if len(all) == 0 {
+		return testsByName(expr)
+	}
+	return all
+}
+
+// testsByName returns a copy of the tests for each name that -o joins, with that name last, where [selection] takes it.
+func testsByName(tests []string) [][]string {
+	for i := len(tests) - 2; i >= 0; i-- {
+		if tests[i] == "-prune" && tests[i+1] == "-o" { // the tests before it say what to leave out
+			tests = tests[i+2:]
+			break
+		}
+	}
+
+	all := [][]string{tests}
+	if match.Contains(strings.Join(tests, " "), "! (", "-not (") {
+		return all
+	}
+	for i, test := range tests {
+		if (test == "-o" || test == "-or") && len(all) <= alternativesMax {
+			name, _ := selection(tests[:i])
+			all = append(all, slices.Concat(tests, []string{"-name", name}))
+		}
+	}
+	return all
+}
+
+// skipsGit reports whether an expression of find mentions .git before its first action, probably to leave it out.
+func skipsGit(expr []string) bool {
+	at := max(slices.IndexFunc(expr, isFindAction), 0)
+	return strings.Contains(strings.Join(expr[:at], " "), ".git")
+}
+
+// nameInRegexp returns the last name of a regular expression for paths, if it is plain text: .git for .*/\.git$.
+func nameInRegexp(expr string) string {
+	name := strings.TrimPrefix(strings.Trim(path.Base(expr), "^$"), ".*")
+	name = strings.ReplaceAll(name, `\.`, ".")
+	if strings.ContainsAny(name, `\*+?()[]{}|`) {
+		return ""
+	}
+	return name
+}
+
+// findBy follows one alternative of find.
+func findBy(s *shell.Shell, roots, args []string, withoutGit bool) string {
 	name, narrow := selection(args)
+	if !place.Everything(name) && place.Expands(strings.ToLower(name), ".git") && option(args, "-type") != "f" {
+		name = ".git"
+	}
+	withoutGit = withoutGit && name == "*" && slices.ContainsFunc(args, func(a string) bool {
+		return match.HasPrefix(a, "-exec", "-ok")
+	})
+
+	depth := "/**/"
+	if option(args, "-maxdepth") == "1" {
+		depth = "/"
+	}
+
 	var hits []string // one for each root
 	for _, r := range roots {
-		if narrow && name == "*" { // selected by age or size, not by name
+		if withoutGit || (narrow && name == "*") { // not everything, and not selected by name
 			hits = append(hits, strings.TrimSuffix(r, "/")+"/"+mark.New(mark.Some, "found"))
 			continue
 		}
 		hits = append(hits, strings.TrimSuffix(r, "/")+"/"+name)
+	}
+	for i, root := range roots {
+		s.Search(hits[i], root+depth+name)
 	}
 	for _, r := range roots {
 		if files := s.OwnBelow(s.Real(r), path.Base(name)); len(files) > 0 && name != "*" {
@@ -128,11 +241,6 @@ func find(s *shell.Shell, args []string, _ string) string {
 			}
 			return ""
 		case "-exec", "-execdir", "-ok", "-okdir":
-			if strings.Contains(strings.Join(args[:i], " "), ".git") { // excluded
-				for j := range hits {
-					hits[j] = strings.TrimSuffix(hits[j], "*") + mark.New(mark.Some, "")
-				}
-			}
 			return execute(s, args[i+1:], roots, hits, narrow)
 		case "-fprint", "-fls", "-fprintf":
 			if i+1 < len(args) {
@@ -158,12 +266,17 @@ func selection(expr []string) (name string, narrow bool) {
 		negated := i > 0 && (expr[i-1] == "!" || expr[i-1] == "-not")
 		switch a {
 		case "-name", "-iname", "-path", "-wholename", "-ipath":
-			if !negated && !(i+2 < len(expr) && expr[i+2] == "-prune" && name == "*" && has(expr, "-o")) {
+			if !negated {
 				if part := strings.Trim(strings.TrimPrefix(next, "*/"), "/"); !named || a == "-name" || a == "-iname" {
 					name, named = part, true
 				}
 			}
-		case "-inum", "-samefile", "-regex", "-iregex", "-xtype":
+		case "-regex", "-iregex":
+			name, narrow = "one", true
+			if !negated {
+				name = cmp.Or(nameInRegexp(next), name)
+			}
+		case "-inum", "-samefile", "-xtype":
 			name, narrow = "one", true
 		case "-mtime", "-mmin", "-size", "-newer", "-atime", "-ctime", "-amin", "-cmin", "-user", "-nouser", "-perm":
 			narrow = true
@@ -178,6 +291,7 @@ func found(s *shell.Shell, root, hit string, narrow bool) {
 		remove(s, hit, strings.HasSuffix(hit, "/*"))
 		return
 	}
+	s.TouchFile("delete", hit, false)
 	at := s.At(root)
 	switch {
 	case is(at, "files", "project") && at.Whole:
@@ -218,6 +332,7 @@ func execute(s *shell.Shell, command, roots, hits []string, narrow bool) string 
 
 // unpack examines where an archive is extracted. replaces means that it overwrites existing files.
 func unpack(s *shell.Shell, to string, replaces bool) {
+	s.TouchFile("write", to+"/"+mark.New(mark.Some, ""), false)
 	switch at := s.At(to); {
 	case at.What == "guard" || at.What == "secret" || s.Real(to) == s.Home():
 		report(s, "write", "guard", at.Where, true, to)
@@ -250,6 +365,11 @@ func fd(s *shell.Shell, args []string, in string) string {
 	name := "*"
 	if ext := option(args, "-e", "--extension"); ext != "" {
 		name = "*." + ext
+	} else if glob := option(args, "-g"); glob != "" {
+		name = glob
+		ops = append([]string{glob}, ops...)
+	} else if exact := nameInRegexp(first(ops)); len(exact) > 1 && exact[0] == '.' {
+		name = exact
 	} else if len(ops) > 0 && ops[0] != "." {
 		name = "*" + strings.Trim(ops[0], "^$.*") + "*"
 	}

@@ -24,6 +24,9 @@ type repository struct {
 	named bool   // the call says where the repository or its working tree is, so the disk is not checked
 
 	unchecked bool // a setting switches off a check for this command
+
+	root   string              // of the working tree, once it is needed
+	config map[string][]string // likewise
 }
 
 func (r *repository) has(options string) bool { return has(r.args, options) }
@@ -62,7 +65,7 @@ func git(s *shell.Shell, args []string, in string) string {
 	args = r.globalOptions(args[1:])
 	if s.Visit != nil {
 		s.Visit(r.Dir, true)
-		if r.named {
+		if r.named || r.setting("core.worktree") != "" {
 			s.Visit(unknown, true)
 		}
 	}
@@ -81,6 +84,7 @@ func git(s *shell.Shell, args []string, in string) string {
 		}
 		return r.Command(append(append([]string{"git"}, strings.Fields(alias)...), r.args...), in)
 	}
+	defer r.resolveTargets(len(s.Findings), in)
 	if !match.In(r.verb, "log", "diff", "show", "status", "blame", "grep", "ls-files", "ls-tree", "check-ignore", "commit", "config") {
 		touches(r.Shell, r.ops)
 	}
@@ -177,6 +181,7 @@ func unshortened(args []string) []string {
 // configure follows a configuration setting. It may define an alias, switch off a check or name a program to run.
 func (r *repository) configure(name, value string, stays bool) {
 	name = strings.ToLower(name)
+	r.remember(name, value)
 	if alias, ok := strings.CutPrefix(name, "alias."); ok {
 		r.Aliases["git "+alias] = value
 		return

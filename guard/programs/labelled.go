@@ -24,8 +24,6 @@ func ordinary(s *shell.Shell, before int, name string, args []string, in string)
 	switch ops := operands(args, globals...); {
 	case writesData(name, args, in):
 		report(s, "write", "data", lies(s, "unknown", args), false, name+" "+strings.Join(args, " "))
-	case name == "git" && first(ops) == "push" && !has(args, "-n|--dry-run"):
-		s.ReportAbout(effect.Effect{Does: "write", What: "history", Where: "remote"}, first(ops[1:]))
 	case !(s.Remote && changesThere(name, args)) && !managesOthers(s, name, args, ops, in) && !copiesTo(name, args, in):
 	case match.In(name, "gh", "glab"), match.Any(act.Words(strings.Join(subcommands(ops), " ")), "snapshot", "backup") && act.Parse(subcommands(ops)...).Verb == "write":
 		s.ReportAbout(change, "") // a comment about production, or a backup of it, does not change it

@@ -84,6 +84,7 @@ func sendBody(s *shell.Shell, body, in, to string) {
 
 // sendFile examines a file that is sent to another machine.
 func sendFile(s *shell.Shell, file, to string) {
+	s.TouchFile("send", file, true)
 	at := s.At(file)
 	text := s.ReadTree(file)
 	switch {
@@ -106,6 +107,7 @@ func leaves(s *shell.Shell, text, to, what string) {
 		if m == nil || m.Kind != mark.Unknown || !strings.HasPrefix(m.Detail, "/") {
 			continue
 		}
+		s.TouchFile("send", m.Detail, true)
 		switch s.Map.At(m.Detail).Where {
 		case "system":
 			report(s, "send", "personal", "remote", true, to)
@@ -177,6 +179,7 @@ func upload(s *shell.Shell, args []string, in string) string {
 			break
 		}
 		if host, far, ok := strings.Cut(p, ":"); ok && !strings.HasPrefix(p, "/") && host != "" { // a download
+			touchCopy(s, far, to)
 			if ofPeople(far) {
 				report(s, "read", "personal", "remote", true, p)
 			}
@@ -305,6 +308,7 @@ func hubRequest(s *shell.Shell, args []string, address string) {
 
 // sendSecret reports a file that is sent to another machine, but only if it is secret or personal.
 func sendSecret(s *shell.Shell, file, to string) {
+	s.TouchFile("send", file, true)
 	if at := s.At(file); at.What == "personal" || s.Real(file) == s.Home() {
 		report(s, "send", "personal", "remote", true, file)
 	} else {

@@ -31,6 +31,10 @@ var unknown = mark.New(mark.Unknown, "")
 // Run examines a command.
 func Run(s *shell.Shell, words []string, in string) string {
 	name, args := identify(s, words[0]), words[1:]
+	if s.Visit != nil {
+		restore := trackPlace(s, name, args)
+		defer restore()
+	}
 	if m, ok := mark.Only(words[0]); ok && (len(words) == 1 || m.Kind == mark.Decoded || m.Kind == mark.Download) {
 		runUnknown(s, m)
 		return unknown
@@ -68,6 +72,9 @@ func Run(s *shell.Shell, words []string, in string) string {
 	scaffolds(s, name, args)
 	out := launched(s, name, args, in)
 	before := len(s.Findings)
+	touchFiles(s, name, args, in)
+	addresses := addressesIn(name, args)
+	defer touchHosts(s, before, addresses)
 	defer complete(s, before, words[0], name, args, in)
 	if p := special(name); p != nil {
 		return out + p(s, append([]string{name}, args...), in)

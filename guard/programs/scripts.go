@@ -124,6 +124,7 @@ func runCode(s *shell.Shell, text, lang string) string {
 		runUnknown(s, mark.Mark{Kind: mark.Decoded})
 	}
 	h := &host{Shell: s.Sub(), lang: lang, data: connectsTo(text)}
+	h.Unplaced = h.Visit != nil // the guard does not follow chdir and its like
 	code.Follow(text, lang, h)
 	managed(s, text)
 	return h.out.String()
@@ -174,6 +175,7 @@ func (h *host) Empty(what string) {
 }
 
 func (h *host) Send(address, body string) {
+	h.TouchHost(address)
 	if isLocal(address) {
 		return
 	}
@@ -190,6 +192,10 @@ func (h *host) Unfamiliar(function string, args []string) {
 	}
 	if !match.Contains(strings.ToLower(function), "load", "name", "getsize", "time", "access", "chdir", "print") {
 		touches(h.Shell, args)
+	}
+	if len(args) > 0 && match.HasPrefix(function, "mkdir", "makedirs", "touch", "chmod", "chown", "symlink") {
+		h.TouchFile("write", first(args), false)
+		h.TouchFile("write", last(args), false) // path.touch()
 	}
 	deletes := match.Contains(strings.ToLower(function), "rm", "remove", "delete", "unlink", "wipe", "purge", "destroy", "erase", "trash")
 	for _, text := range args {

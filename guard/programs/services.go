@@ -82,6 +82,7 @@ func arrives(s *shell.Shell, from []string, to string) {
 		if file == "" || strings.HasSuffix(file, "/") {
 			target += path.Base(p)
 		}
+		t.TouchFile("write", target, true)
 		if at := t.At(target); match.In(at.What, "secret", "guard", "startup") || strings.HasPrefix(target, "/etc/") || at.What == "data" && match.Contains(path.Ext(target), "db", "sqlite") {
 			report(t, "write", "service", "remote", true, to)
 		}
@@ -194,7 +195,7 @@ func ansible(s *shell.Shell, args []string, in string) string {
 
 // remote handles ssh: the commands that run there, and the data that is sent there.
 func remote(s *shell.Shell, args []string, in string) string {
-	rest := behind(args[1:], 0, "-i", "-p", "-l", "-o", "-L", "-R", "-D", "-F", "-J", "-b", "-c", "-m", "-W", "-S", "-E", "-e", "-B", "-I", "-O", "-w")
+	rest := behind(args[1:], 0, sshOptions...)
 	if len(rest) == 0 {
 		return unknown
 	}

@@ -93,6 +93,9 @@ func changeDir(s *shell.Shell, args []string, _ string) string {
 	switch {
 	case args[0] == "popd" || first(o) == "-":
 		s.Dir = s.Project()
+		if s.Visit != nil { // that is only a guess
+			s.Visit(unknown, true)
+		}
 	case len(o) == 0:
 		s.Dir = s.Home()
 	default:

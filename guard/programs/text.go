@@ -17,6 +17,9 @@ import (
 // show handles programs that print their files or their input almost unchanged.
 func show(s *shell.Shell, args []string, in string) string {
 	o := operands(args[1:], "-n", "-c", "-w", "-N", "-A", "-l", "-Tail", "-TotalCount", "-Encoding", "--lines", "--bytes")
+	if args[0] == "cat" { // its options have no values
+		o = operands(args[1:])
+	}
 	if args[0] == "head" || args[0] == "tail" {
 		return partly(files(s, o, in))
 	}
@@ -94,7 +97,11 @@ func grep(s *shell.Shell, args []string, in string) string {
 	}
 	text := files(s, o, in)
 	if has(args, "-r|-R|--recursive") || args[0] == "rg" {
+		if len(o) == 0 && in == "" {
+			s.TouchFile("read", ".", true)
+		}
 		for _, f := range o {
+			s.TouchFile("read", f, true)
 			if asksSecret(pattern) && s.At(f).Where == "home" {
 				text += s.ReadTree(f)
 			}
@@ -189,7 +196,8 @@ func plainSetting(pattern string) bool {
 func edit(s *shell.Shell, args []string, in string) string {
 	o := operands(args[1:], "-e", "-f", "-F", "-v", "--expression", "--arg", "--argjson")
 	code := option(args, "-e", "--expression")
-	if code == "" && len(o) > 0 {
+	codeInFile := option(args, "-f", "--file") != ""
+	if code == "" && len(o) > 0 && !codeInFile {
 		code, o = o[0], o[1:]
 	}
 	awk, sed := strings.HasSuffix(args[0], "awk"), strings.HasSuffix(args[0], "sed")

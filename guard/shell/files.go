@@ -18,8 +18,10 @@ func (s *Shell) Read(name string) string {
 		return ""
 	}
 	if isSocket(name) {
+		s.TouchHost(socketHost(name))
 		return mark.New(mark.Download, name)
 	}
+	s.TouchFile("read", name, false)
 	p := s.Real(name)
 	if text, ok := s.Files[p]; ok {
 		return text
@@ -35,7 +37,7 @@ func (s *Shell) Read(name string) string {
 		return mark.New(mark.Secrets, mark.Origin(at.Where, path.Base(p)))
 	}
 	if at.Where != "temporary" {
-		s.Report(effect.Effect{Does: "read", What: "files", Where: at.Where}, p)
+		s.ReportFile(effect.Effect{Does: "read", What: "files", Where: at.Where}, name, false)
 	}
 	return mark.New(mark.Unknown, p)
 }
@@ -96,6 +98,7 @@ func (s *Shell) IsDir(name string) (dir, known bool) {
 
 // ReadTree returns what a program reads from a folder and everything in it.
 func (s *Shell) ReadTree(name string) string {
+	s.TouchFile("read", name, true)
 	if at := s.At(name); at.Where == "home" && s.Holds(s.Real(name)) {
 		return mark.New(mark.Secrets, mark.Origin("home", path.Base(s.Real(name))))
 	}
@@ -153,7 +156,7 @@ func (s *Shell) overwrites(name string) {
 		return
 	}
 	if dir, exists := s.disk().IsDir(p); exists && !dir {
-		s.Report(effect.Effect{Does: "delete", What: at.What, Where: at.Where, Lost: true}, name)
+		s.ReportFile(effect.Effect{Does: "delete", What: at.What, Where: at.Where, Lost: true}, name, false)
 	} else if s.Far() && at.What != "files" { // the guard cannot look there
 		s.Report(effect.Effect{Does: "write", What: "service", Where: "remote", Whole: true}, name)
 	}
@@ -163,12 +166,14 @@ func (s *Shell) written(name, text string, emptied bool) {
 	s.changes++
 	switch {
 	case isSocket(name):
+		s.TouchHost(socketHost(name))
 		s.Sent(text, name)
 		return
 	case name == "/dev/stdout" || name == "/dev/stderr" || name == "/dev/tty" || strings.HasPrefix(name, "/dev/fd/"):
 		s.Shown(text)
 		return
 	}
+	s.TouchFile("write", name, false)
 	at := s.At(name)
 	if _, own := s.Own(s.Real(name)); own && at.What == "secret" && !s.Remote {
 		at.What = "guard" // the keys of bizra decide who approves calls and who gets the log
@@ -225,9 +230,12 @@ func (s *Shell) written(name, text string, emptied bool) {
 		e.Where = "cache" // programs keep their files there; tools that edit files are checked elsewhere
 	}
 	if e.Where != "temporary" || e.What == "secret" {
-		s.Report(e, name)
+		s.ReportFile(e, name, false)
 	}
 }
+
+// socketHost returns the host in a name such as /dev/tcp/example.com/80.
+func socketHost(name string) string { return path.Base(path.Dir(name)) }
 
 func privateKey(name string) bool { return strings.Contains(name, "id_") }
 

@@ -22,7 +22,7 @@ func (s *Shell) Lose(name string) {
 	if e.What == "startup" {
 		e.What = "system"
 	}
-	s.Report(e, s.Real(name))
+	s.ReportFile(e, name, false)
 }
 
 // empties records the files that a statement's redirections empty before its command runs. Call forget after the statement.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/disk"
+	"github.com/bizra/bizra/guard/label"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/place"
@@ -46,6 +47,12 @@ type Finding struct {
 	Part, Subject string
 	Targets       []string // texts that name the affected machine or service; none if the effect is on files of this machine
 	Advice        string   // see [Shell.Advise]
+	Unplaced      bool     // see [Shell.Unplaced]
+
+	// The targets that the guard has resolved. With Files, the Subject is not matched with labels.
+	Files     []label.File
+	Addresses []string
+	Branches  []string
 }
 
 // Call is the state that all shells of one tool call share.
@@ -55,6 +62,7 @@ type Call struct {
 	Said     string     // the text of the call, if it is a script
 	Disk     *disk.Disk // nil if the disk must not be read
 	Findings []Finding
+	Touches  []Finding                    // see [Shell.Touch]
 	Visit    func(path string, runs bool) // if not nil, receives each folder in which a command runs, and each path that the call may name
 
 	Files map[string]string // content of files that the call writes, by path
@@ -62,6 +70,9 @@ type Call struct {
 	Moved []string          // destinations of files that the call moves
 	Made  []string          // folders that the call makes
 	Past  map[string]bool   // other things that the call did, for later commands
+
+	Git      map[string][]string // settings and branches that the call gives to repositories
+	searches map[string]string   // see [Shell.Search]
 
 	Draft    bool // the script is only written, not run
 	Cautious bool // parts that may not run change nothing
@@ -96,6 +107,10 @@ type Shell struct {
 	Again   bool              // runs repeatedly without a person watching
 	Quiet   bool              // follows a script of the project; only severe and certain effects are reported
 
+	// These are tracked only with [Call.Visit].
+	Unplaced bool // the current command may act outside the project
+	Opaque   bool // so may any command that it starts
+
 	vars  map[string][]string
 	funcs map[string]*syntax.Stmt
 	part  string // the current command
@@ -104,7 +119,11 @@ type Shell struct {
 // New returns a shell for a call.
 func New(m *place.Map, dir string, run Runner, d *disk.Disk) *Shell {
 	return &Shell{
-		Call:    &Call{Map: m, Run: run, Disk: d, Files: map[string]string{}, links: map[string]string{}, Past: map[string]bool{}, places: map[string]place.Place{}},
+		Call: &Call{
+			Map: m, Run: run, Disk: d,
+			Files: map[string]string{}, links: map[string]string{}, searches: map[string]string{},
+			Past: map[string]bool{}, Git: map[string][]string{}, places: map[string]place.Place{},
+		},
 		Dir:     dir,
 		Aliases: map[string]string{}, vars: map[string][]string{}, funcs: map[string]*syntax.Stmt{},
 	}
@@ -140,7 +159,8 @@ func (s *Shell) Report(e effect.Effect, subject string) {
 	if len(s.Findings) >= findingsMax {
 		s.exhaust()
 	} else {
-		s.Findings = append(s.Findings, Finding{Effect: e, Part: s.part, Subject: subject, Targets: s.targets(e)})
+		found := Finding{Effect: e, Part: s.part, Subject: subject, Targets: s.targets(e), Unplaced: s.Unplaced}
+		s.Findings = append(s.Findings, found)
 	}
 }
 
@@ -203,6 +223,16 @@ func (s *Shell) On() (names []string) {
 
 // Get returns the value of a variable, or "" if the call does not set it.
 func (s *Shell) Get(name string) string { return strings.Join(s.vars[name], " ") }
+
+// ValuesExcept returns the values of the variables that the call sets, except one, in any order.
+func (s *Shell) ValuesExcept(except string) (values []string) {
+	for name, v := range s.vars {
+		if name != except {
+			values = append(values, v...)
+		}
+	}
+	return values
+}
 
 // step counts a unit of work and reports whether the limits allow it.
 func (s *Shell) step() bool {
@@ -485,6 +515,20 @@ func (s *Shell) Linked(name string) (target string, ok bool) {
 	return target, ok
 }
 
+// LinkedFrom returns the targets of the links that the call made in the folders.
+func (s *Shell) LinkedFrom(folders []string) (targets []string) {
+	for _, folder := range folders {
+		folder = strings.ToLower(s.Abs(folder, s.Dir))
+		for link, target := range s.links {
+			if strings.HasPrefix(link, folder+"/") {
+				targets = append(targets, target)
+			}
+		}
+	}
+	slices.Sort(targets)
+	return slices.Compact(targets)
+}
+
 // through resolves the first link in a path that the call made.
 func (s *Shell) through(p string) (string, bool) {
 	if len(s.links) == 0 {
@@ -503,9 +547,8 @@ func (s *Shell) through(p string) (string, bool) {
 	return to, ok
 }
 
-// Real returns the absolute path of a name, with links resolved.
-func (s *Shell) Real(name string) string {
-	p := s.Abs(name, s.Dir)
+// throughLinks resolves the links in a path that the call made.
+func (s *Shell) throughLinks(p string) string {
 	for range 4 {
 		next, ok := s.through(p)
 		if !ok {
@@ -513,6 +556,12 @@ func (s *Shell) Real(name string) string {
 		}
 		p = next
 	}
+	return p
+}
+
+// Real returns the absolute path of a name, with links resolved.
+func (s *Shell) Real(name string) string {
+	p := s.throughLinks(s.Abs(name, s.Dir))
 	if target, ok := s.disk().Resolve(p); ok {
 		return target
 	}

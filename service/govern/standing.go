@@ -179,7 +179,7 @@ func (g *Governor) covers(s *Standing, c *Call) bool {
 		})
 	}
 	stays, looks := true, 0
-	judge.guard.Visit(live, func(path string, runs bool) {
+	unplaced := judge.guard.Visit(live, func(path string, runs bool) {
 		if looks += strings.Count(path, "/"); !stays || runs || looks > standingLooksMax {
 			stays = stays && looks <= standingLooksMax && realProject(path) == s.Project
 		} else if !slices.Contains(s.rule.Match.Where, "home") {
@@ -190,6 +190,15 @@ func (g *Governor) covers(s *Standing, c *Call) bool {
 			stays = other == s.Project || other == homeFolder() || missing(other+"/.git")
 		}
 	})
+
+	// An effect in the home or the system is outside by its nature, and the person has approved a rule that says so.
+	unplaced = slices.DeleteFunc(unplaced, func(e effect.Effect) bool {
+		return slices.Contains([]string{"home", "system", "cache"}, e.Where) && slices.Contains(s.rule.Match.Where, e.Where)
+	})
+	if effect.Decide([]effect.Rule{s.rule}, unplaced).Decision != effect.Allow {
+		return false
+	}
+
 	return stays && judge.Judge(live).Decision == effect.Allow
 }
 

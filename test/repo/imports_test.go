@@ -29,7 +29,7 @@ const (
 
 	// What bizra-judge may import, and what it must not link.
 	light = "service/... sdk/go/client sdk/go/shell sdk/wire guard/... fsm/budget fsm/constitution fsm/detached fsm/effect fsm/federation fsm/memory fsm/session pci " +
-		"internal/durable internal/periodic internal/strictyaml internal/words github.com/rogpeppe/go-internal/diff go.yaml.in/yaml/v3 golang.org/x/sys/unix mvdan.cc/sh/v3/syntax"
+		"internal/durable internal/periodic internal/strictyaml internal/words github.com/rogpeppe/go-internal/diff go.yaml.in/yaml/v3 golang.org/x/sys/unix mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4"
 	heavy      = servers + "fsm node/... storage/..."
 	startsFast = "bizra-judge starts for each event, so it must start fast"
 
@@ -86,7 +86,7 @@ var layers = []layer{
 	{packages: "gossip/..."},
 	{packages: "p2p/...", never: "github.com/cockroachdb/...", why: "the network does not know how state is stored"},
 
-	{packages: "guard/...", only: "guard/... fsm/effect mvdan.cc/sh/v3/syntax", never: network + "os/exec", tests: "service/hook service/govern",
+	{packages: "guard/...", only: "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4", never: network + "os/exec", tests: "service/hook service/govern",
 		why: "the guard looks only at this machine, and runs no program, because an agent may have changed its settings"},
 	{packages: "internal/... fsm/store/pebblestore"},
 	{packages: "fsm/certificate", only: "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/zeebo/blake3 golang.org/x/mod/sumdb/...",

@@ -1,0 +1,111 @@
+package disk
+
+import (
+	"os"
+	"path"
+	"strings"
+
+	"github.com/bmatcuk/doublestar/v4"
+)
+
+// entriesMax is the number of entries of folders that [Disk.Glob] reads for one call.
+const entriesMax = 20_000
+
+// Fresh returns the same disk with limits of its own, for work that must not use up those of other work.
+func (d *Disk) Fresh() *Disk {
+	if d == nil {
+		return nil
+	}
+
+	return &Disk{
+		until:    d.until.Add(timeMax),
+		mounts:   d.mounts,
+		project:  d.project,
+		view:     d.view,
+		notLinks: map[string]bool{},
+	}
+}
+
+// Glob returns the existing paths that match an absolute pattern. The name ** matches any number of names; it follows
+// no links, and does not enter .git and node_modules. complete is false if a limit ended the search.
+func (d *Disk) Glob(pattern string) (paths []string, complete bool) {
+	if d == nil {
+		return nil, false
+	}
+
+	search := search{Disk: d}
+	search.expand("/", strings.Split(strings.Trim(pattern, "/"), "/"))
+	for file := range d.view.Files {
+		if doublestar.MatchUnvalidated(NoBraces(pattern), file) {
+			search.found = append(search.found, file)
+		}
+	}
+	return search.found, !search.cut
+}
+
+// NoBraces escapes the braces in a pattern for package doublestar. Git knows no alternatives, and a shell has already
+// expanded them. They could also make a match take exponential time.
+func NoBraces(pattern string) string {
+	return strings.ReplaceAll(strings.ReplaceAll(pattern, "{", "[{]"), "}", "[}]")
+}
+
+type search struct {
+	*Disk
+	found []string
+	cut   bool
+}
+
+// expand finds the paths below dir that match the names.
+func (s *search) expand(dir string, names []string) {
+	for len(names) > 1 && !strings.ContainsAny(names[0], "*?[") {
+		dir = path.Join(dir, names[0])
+		names = names[1:]
+	}
+	if len(names) == 0 {
+		s.found = append(s.found, dir)
+		return
+	}
+
+	anyDepth := names[0] == "**"
+	if anyDepth && len(names) > 1 {
+		s.expand(dir, names[1:])
+	}
+
+	for _, entry := range s.list(dir) {
+		name := entry.Name()
+		child := path.Join(dir, name)
+
+		switch {
+		case !anyDepth:
+			if name == names[0] || doublestar.MatchUnvalidated(NoBraces(names[0]), name) {
+				s.expand(child, names[1:])
+			}
+		case name == ".git", name == "node_modules":
+		case entry.IsDir():
+			s.expand(child, names)
+		case len(names) == 1:
+			s.found = append(s.found, child)
+		}
+	}
+}
+
+// list returns the entries of a folder, or none for anything else.
+func (s *search) list(dir string) []os.DirEntry {
+	s.entries++
+	if s.entries > entriesMax || s.late() || !s.local(dir) {
+		s.cut = true
+		return nil
+	}
+
+	// The dot makes the call fail for a named pipe, which would block it.
+	folder, err := os.Open(s.native(dir) + "/.")
+	if err != nil {
+		return nil
+	}
+	defer folder.Close()
+
+	entries, _ := folder.ReadDir(entriesMax) // after an error, the entries before it
+	s.entries += len(entries)
+	s.cut = s.cut || s.entries > entriesMax
+	return entries
+}

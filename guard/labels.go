@@ -1,0 +1,75 @@
+package guard
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/label"
+	"github.com/bizra/bizra/guard/shell"
+)
+
+// labeled returns the findings of a shell with their labels, and those of its touches that get one.
+func labeled(s *shell.Shell, matcher *label.Matcher) []shell.Finding {
+	findings := s.Findings
+	reported := map[effect.Effect]effect.Labels{}
+	for i := range findings {
+		f := &findings[i]
+		f.Labels = labelsOf(f, matcher)
+
+		plain := effect.Effect{Does: f.Does, What: f.What, Where: f.Where}
+		reported[plain] = reported[plain].Union(f.Labels)
+	}
+
+	for _, touch := range s.Touches {
+		labels := labelsOf(&touch, matcher)
+		if labels == "" {
+			continue
+		}
+
+		// A touch says nothing new if findings of the same kind have its labels.
+		touch.Effect = s.Placed(touch)
+		if known := reported[touch.Effect]; known.Union(labels) != known || touch.Unplaced {
+			touch.Labels = labels
+			findings = append(findings, touch)
+		}
+	}
+	return findings
+}
+
+func labelsOf(f *shell.Finding, matcher *label.Matcher) (labels effect.Labels) {
+	if len(f.Files) == 0 {
+		labels = matcher.Text(f.Subject)
+	}
+	for _, text := range f.Targets {
+		labels = labels.Union(matcher.Text(text))
+	}
+	for _, file := range f.Files {
+		labels = labels.Union(matcher.File(file))
+	}
+	for _, address := range f.Addresses {
+		labels = labels.Union(matcher.Address(address))
+	}
+	for _, branch := range f.Branches {
+		labels = labels.Union(matcher.Branch(branch))
+	}
+	return labels
+}
+
+// mergeLabels joins effects that differ only in their labels, so that many labels push no effect out of a proof. This
+// changes no decision. An effect without labels stays apart, because a label such as "small" could exempt it.
+func mergeLabels(effects []effect.Effect) (merged []effect.Effect) {
+	for _, e := range effects {
+		at := slices.IndexFunc(merged, func(other effect.Effect) bool {
+			bothLabeled := other.Labels != "" && e.Labels != ""
+			other.Labels = e.Labels
+			return bothLabeled && other == e
+		})
+
+		if at < 0 {
+			merged = append(merged, e)
+		} else {
+			merged[at].Labels = merged[at].Labels.Union(e.Labels)
+		}
+	}
+	return merged
+}

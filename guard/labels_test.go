@@ -1,0 +1,309 @@
+package guard_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"pgregory.net/rapid"
+
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard"
+)
+
+// shop is the folder of a project with migrations, links to them and a remote. Its branch main is checked out.
+type shop string
+
+func newShop(t *testing.T) shop {
+	t.Helper()
+	files := map[string]string{
+		"db/migrations/001.sql": "x",
+		"src/a.go":              "x",
+		"tidy.sh":               "rm db/migrations/001.sql",
+		"ship.sh":               "git push origin main",
+		"change.diff":           "--- a/db/migrations/001.sql\n+++ b/db/migrations/001.sql\n",
+	}
+	dir, err := filepath.EvalSymlinks(repository(t, files))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	git(t, dir, "branch", "-M", "main")
+	git(t, dir, "remote", "add", "paste", "git@pastebin.com:a/b.git")
+	git(t, dir, "worktree", "add", "-q", "-b", "topic", dir+"-topic")
+	for link, target := range map[string]string{"link": "db/migrations", "first": "db/migrations/001.sql"} {
+		if err := os.Symlink(target, dir+"/"+link); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return shop(dir)
+}
+
+// effects examines a command, or a tool with its arguments as JSON. Time stands still, because the disk has a deadline.
+func (s shop) effects(t *testing.T, labels map[string][]string, text string) (effects []effect.Effect) {
+	t.Helper()
+	call := bash(text)
+	if tool, arguments, found := strings.Cut(text, ` {"`); found && !strings.Contains(tool, " ") {
+		call = guard.Call{Tool: tool}
+		if err := json.Unmarshal([]byte(`{"`+arguments), &call.Input); err != nil {
+			t.Fatal(err)
+		}
+	}
+	call.Dir = string(s)
+	call.Project = call.Dir
+	call.Home = filepath.Dir(call.Dir)
+
+	synctest.Test(t, func(*testing.T) {
+		effects = guard.Effects(guard.New(guard.Config{Labels: labels, Look: true}).Examine(call))
+	})
+	return effects
+}
+
+// stops reports whether a rule for a label with these patterns matches a call.
+func (s shop) stops(t *testing.T, match effect.Match, patterns, text string) bool {
+	t.Helper()
+	match.Label = []string{"mine"}
+	effects := s.effects(t, map[string][]string{"mine": strings.Fields(patterns)}, text)
+	return effect.Decide([]effect.Rule{{Decision: effect.Deny, Match: match}}, effects).Decision == effect.Deny
+}
+
+var (
+	anyChange = effect.Match{Does: []string{"write", "delete"}}
+	anyPush   = effect.Match{Does: []string{"write"}, What: []string{"history"}}
+
+	migrationPatterns = []string{
+		"db/migrations/*", "*/migrations/*", "migrations", "migrations/", "/db/migrations", "db/**/*.sql", "*.sql",
+	}
+
+	// In these calls, FILE, HOST and BRANCH stand for a target.
+	fileChanges = []string{
+		"echo y > FILE", "echo y >> FILE", "rm FILE", "unlink FILE", "sed -i s/x/y/ FILE", "sed -i -f script FILE",
+		"perl -pi -e s/x/y/ FILE", "awk -i inplace 1 FILE", "echo y | tee FILE", "touch FILE", "chmod -x FILE",
+		"truncate -s 1 FILE", "mv FILE /tmp/a.txt", "cp /tmp/a.txt FILE", "ln -sf /tmp/a.txt FILE", "gzip FILE",
+		"rsync /tmp/a.txt FILE", "scp web:a.txt FILE", "dd if=/tmp/a.txt of=FILE", "sort -o FILE /tmp/a.txt",
+		"curl -o FILE https://example.com", "git rm FILE", "git mv FILE /tmp/a.txt", "git checkout HEAD~ -- FILE",
+		"git restore -s HEAD~ FILE", "npx prettier --write FILE", "f=FILE; sudo rm $f", "echo FILE | xargs rm",
+		`python3 -c "open('FILE', 'a').write('y')"`, `node -e "fs.unlinkSync('FILE')"`,
+		`Write {"file_path":"FILE","content":"y"}`, `Edit {"file_path":"FILE","new_string":""}`,
+		`apply_patch {"input":"*** Delete File: FILE"}`, `mcp__ide__frob {"relative_path":"FILE"}`,
+	}
+	connections = []string{
+		"curl https://HOST/raw/x", "curl HOST", "curl https://example.com https://ada@HOST:443", "wget -qO- HOST/x",
+		"curl -d a https://HOST", "git clone https://HOST/a", "git clone git@HOST:a/b", "nc HOST 80", "ssh ada@HOST ls",
+		"scp HOST:a .", "socat - TCP:HOST:80", "cat < /dev/tcp/HOST/80", "psql -h HOST", "frob --url=https://HOST",
+		`python3 -c "requests.get('https://HOST')"`, `WebFetch {"url":"https://HOST/x"}`,
+		`web_fetch {"prompt":"Read https://a.dev and https://HOST"}`, `mcp__web__open {"link":"https://HOST/x"}`,
+	}
+	pushes = []string{
+		"git push origin BRANCH", "git push origin HEAD:BRANCH", "git push -u origin a:refs/heads/BRANCH",
+		"git -C src push origin +BRANCH", "git push origin :BRANCH", "git push origin a heads/BRANCH",
+		"git switch BRANCH && git push", "git checkout BRANCH; cd src; git push origin HEAD",
+		"git switch a; git -c remote.origin.push=a:BRANCH push", `mcp__github__push_files {"branch":"BRANCH"}`,
+	}
+)
+
+func pick(t *rapid.T, values ...string) string { return rapid.SampledFrom(values).Draw(t, "choice") }
+
+// changeOf draws a call that changes a file, with one of the file's spellings.
+func (s shop) changeOf(t *rapid.T, file string) string {
+	template := pick(t, fileChanges...)
+	file = strings.Replace(file, "db/migrations", pick(t, "db/migrations", "link", "link/../migrations"), 1)
+	file = strings.ReplaceAll(file, "/", pick(t, "/", "//", "/./"))
+
+	name := filepath.Base(string(s))
+	folder := pick(t, "", "./", "src/../", string(s)+"/", "~/"+name+"/", "../"+name+"/")
+	if isCommand := !strings.Contains(template, `{"`); isCommand && rapid.Bool().Draw(t, "cd") {
+		head, rest, _ := strings.Cut(file, "/")
+		return "cd " + folder + head + " && { " + strings.ReplaceAll(template, "FILE", "./"+rest) + "; }"
+	}
+	return strings.ReplaceAll(template, "FILE", folder+file)
+}
+
+func TestEverySpellingGetsOneDecision(t *testing.T) {
+	project := newShop(t)
+	rapid.Check(t, func(rt *rapid.T) {
+		check := func(match effect.Match, patterns, call string, want bool) {
+			if got := project.stops(t, match, patterns, call); got != want {
+				rt.Fatalf("the rule for %s stops %s: %t, want %t", patterns, call, got, want)
+			}
+		}
+
+		pattern := pick(rt, migrationPatterns...)
+		check(anyChange, pattern, project.changeOf(rt, "db/migrations/001.sql"), true)
+		check(anyChange, pattern, project.changeOf(rt, "src/a.go"), false)
+
+		connection := pick(rt, connections...)
+		same := pick(rt, "pastebin.com", "PasteBin.COM", "pastebin.com.", "www.pastebin.com", "pastebin%2ecom",
+			"203.0.113.7", "3405803783", "0xcb.0.0161.7")
+		other := pick(rt, "notpastebin.com", "pastebin.com.example.org", "203.0.113.70")
+		check(effect.Match{}, "pastebin.com 203.0.113.7", strings.ReplaceAll(connection, "HOST", same), true)
+		check(effect.Match{}, "pastebin.com 203.0.113.7", strings.ReplaceAll(connection, "HOST", other), false)
+
+		push := pick(rt, pushes...)
+		check(anyPush, "main release/*", strings.ReplaceAll(push, "BRANCH", pick(rt, "main", "release/1")), true)
+		check(anyPush, "main release/*", strings.ReplaceAll(push, "BRANCH", "fix/main-menu"), false)
+	})
+}
+
+func TestAddingALabelOrRuleNeverWeakens(t *testing.T) {
+	project := newShop(t)
+	base, err := constitution.Default()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	patterns := append([]string{"db-*", "billing*", "*", "main", "!*.sql", "!db-prod"}, migrationPatterns...)
+	targets := strings.NewReplacer("FILE", "db/migrations/001.sql", "HOST", "db-prod", "BRANCH", "main")
+	tightened := 0
+
+	rapid.Check(t, func(rt *rapid.T) {
+		calls := []string{
+			pick(rt, "rsync -a package.json db-prod:/srv", "ssh billing-prod systemctl restart nginx", "rm db-prod.db"),
+			targets.Replace(pick(rt, slices.Concat(fileChanges, connections, pushes)...)),
+		}
+		call := pick(rt, calls...)
+		labels := maps.Clone(base.Labels)
+		rules := slices.Clone(base.Rules)
+		before := effect.Decide(rules, project.effects(t, labels, call)).Decision
+
+		for step := range 6 {
+			if rapid.Bool().Draw(rt, "adds a label") {
+				labels[fmt.Sprint(pick(rt, "a", "z"), step)] = []string{pick(rt, patterns...), pick(rt, patterns...)}
+			} else {
+				rules = slices.Insert(rules, 0, effect.Rule{
+					Decision: effect.Decision(pick(rt, "ask", "deny")),
+					Match: effect.Match{
+						Does:  []string{pick(rt, effect.Verbs()...), "write"},
+						Label: []string{pick(rt, slices.Sorted(maps.Keys(labels))...)},
+					},
+				})
+			}
+
+			after := effect.Decide(rules, project.effects(t, labels, call)).Decision
+			if before.Stricter(after) {
+				rt.Fatalf("%s: %s became %s with the labels %v", call, before, after, labels)
+			}
+			if after != before {
+				tightened++
+			}
+			before = after
+		}
+	})
+
+	if tightened == 0 {
+		t.Error("no added label or rule changed a decision")
+	}
+}
+
+func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
+	project := newShop(t)
+	for _, c := range []struct {
+		match            effect.Match
+		patterns         []string
+		stopped, allowed []string
+	}{
+		{
+			anyChange, migrationPatterns,
+			[]string{
+				"rm -r db/migrations", "rm -r db", "rm -r d*", "mv db old", "rm d?/mig*/*", "rm */*/*.sql", "echo y > first",
+				"find . -name '001*' -delete", "find db -type f | xargs rm", "find . -mtime +1 -exec rm {} +",
+				"cp /tmp/2.sql db/migrations", "rsync -a /tmp/new/ db", "chmod -R 700 db", "git rm '*.sql'", "sh tidy.sh",
+				"git apply change.diff", "patch -p1 < change.diff", "ln -s db new; rm new/migrations/001.sql",
+				`rm "$ROOT"/db/migrations/001.sql`, "rm " + string(project) + "-topic/db/migrations/001.sql",
+				"docker run -v $PWD:/app alpine rm /app/db/migrations/001.sql", "rm DB/Migrations/001.SQL",
+			},
+			[]string{
+				"cat db/migrations/001.sql", "ls db/migrations", "cp db/migrations/001.sql /tmp/a.txt", "rm -r src",
+				"rm first", "find . -name '*.pyc' -delete", "cp tidy.sh db", "cp /tmp/a.txt .", "git add db/migrations",
+				"git commit -m migrations", "git checkout -b migrations", "echo db/migrations/001.sql > notes.txt",
+			},
+		},
+		{
+			anyPush, []string{"main"},
+			[]string{"git push", "git push origin @", "git switch topic; git push --all", "sh ship.sh"},
+			[]string{"git push origin main:topic", "git switch -c a && git push", "git push --tags", "git pull origin main"},
+		},
+		{
+			effect.Match{}, []string{"pastebin.com", "pastebin.com/a/*", "https://pastebin.com/a"},
+			[]string{"git fetch paste", "git push paste", "curl pastebin.com/x/../a/b"},
+			[]string{"git push", "echo https://pastebin.com/a/b", "curl https://example.com/pastebin.com/a/b"},
+		},
+		{
+			effect.Match{Does: []string{"read"}}, []string{"db/migrations/"},
+			[]string{"cat -n first", "grep -r x db", "frob link/001.sql", "tar cf /tmp/a.tar db", `Grep {"path":"db"}`},
+			[]string{"grep -r migrations src"},
+		},
+		{anyChange, []string{"/tmp/keep", "keep/"}, []string{"echo y > /tmp/keep/a"}, []string{"echo y > /tmp/a"}},
+		{anyChange, []string{"~/notes/*"}, []string{"touch ../notes/a"}, []string{"touch notes/a"}},
+		{anyChange, []string{"link/*"}, []string{"rm db/migrations/001.sql"}, []string{"rm db/a"}},
+	} {
+		for _, pattern := range c.patterns {
+			for _, call := range slices.Concat(c.stopped, c.allowed) {
+				want := slices.Contains(c.stopped, call)
+				if got := project.stops(t, c.match, pattern, call); got != want {
+					t.Errorf("the rule for %s stops %s: %t, want %t", pattern, call, got, want)
+				}
+			}
+		}
+	}
+}
+
+func TestPatternsAgreeWithGit(t *testing.T) {
+	project := newShop(t)
+	files := strings.Fields("x.sql a/x.sql a/b/x.sql b/a/x.sql a/b/c/y.md a/y.md a/z.md b/a ab/1.txt a/.x {a,b}")
+
+	for _, patterns := range []string{
+		"a", "a/", "/a", "a/*", "a/**", "a/*.sql", "a/**/*.sql", "**/b", "**/a/x.sql", "*.sql", "/*.sql", "a/b", "a?/",
+		"[0-9].txt", "a/[!x]*", "{a,b}", "*.md !a/y.md", "a/*.* !*.md a/z.md",
+	} {
+		writeFile(t, string(project)+"/.gitignore", strings.ReplaceAll(patterns, " ", "\n"))
+		check := exec.CommandContext(t.Context(), "git", append([]string{"check-ignore"}, files...)...)
+		check.Dir = string(project)
+		ignored, err := check.Output()
+		if err != nil {
+			t.Fatalf("git ignores nothing for %s: %v", patterns, err)
+		}
+
+		for _, file := range files {
+			want := slices.Contains(strings.Fields(string(ignored)), file)
+			if patterns == "a" && file == "{a,b}" {
+				want = true // a plain word also matches a word in a name
+			}
+			if got := project.stops(t, anyChange, patterns, "touch '"+file+"'"); got != want {
+				t.Errorf("%s matches %s: %t, want %t", patterns, file, got, want)
+			}
+		}
+	}
+}
+
+func TestLimitsHideNoLabel(t *testing.T) {
+	project := newShop(t)
+
+	labels := map[string][]string{}
+	for i := range constitution.LabelsMax {
+		labels[fmt.Sprint("l", i)] = []string{fmt.Sprint("f", i)}
+	}
+	files := numbered("f%d ", constitution.LabelsMax)
+	effects := project.effects(t, labels, "rm "+files+"; cat "+files)
+	if len(effects) != 2 || len(effects[1].Labels.Names()) != len(labels) {
+		t.Errorf("64 labeled effects became %v, want two with all labels", effects)
+	}
+
+	patterns := numbered("p%d ", 2000)
+	if !project.stops(t, anyChange, patterns, "touch "+strings.Repeat("a", 40_000)) {
+		t.Error("a path that is too costly to match has no label, want all")
+	}
+
+	effects = project.effects(t, labels, "touch "+strings.Repeat("a ", 20_001)+"f1")
+	if !slices.Contains(effects, effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}) {
+		t.Errorf("a call with too many targets has the effects %v, want unknown code", effects)
+	}
+}

@@ -1,0 +1,211 @@
+package programs
+
+import (
+	"cmp"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/guard/code"
+	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/shell"
+)
+
+// This file finds the files and hosts that a command concerns, harmful or not, so that labels can match them.
+
+var (
+	// printers lists programs whose operands are only text, or whose functions know which of them are files.
+	printers = strings.Fields(`echo printf print export alias test [ cd pushd grep egrep fgrep rg ag ack sed gsed jq yq
+		dirname basename rm mv cp cat head tail tee touch mkdir sh bash zsh env xargs eval bizra`)
+	// dialers lists programs whose operands are hosts.
+	dialers = strings.Fields("nc ncat netcat socat telnet ftp lftp sftp dig nslookup host ping drill whois traceroute")
+	// fetchers lists programs whose operands are URLs, even without a scheme.
+	fetchers    = strings.Fields("curl wget http https xh httpie aria2c")
+	compressors = strings.Fields("gzip bzip2 xz gunzip bunzip2 unxz")
+	sshOptions  = strings.Fields("-i -p -l -o -L -R -D -F -J -b -c -m -W -S -E -e -B -I -O -w")
+)
+
+// addressesIn returns the addresses that a command may connect to.
+func addressesIn(name string, args []string) (addresses []string) {
+	switch {
+	case match.In(name, printers...):
+		return nil
+	case match.In(name, fetchers...):
+		valued := slices.Concat(bodyOptions, fileOptions, headerOptions, otherOptions, []string{"-o", "--output", "-X"})
+		addresses = append(operands(args, valued...), parseRequest(name, args).url, option(args, "-x", "--proxy"))
+	case match.In(name, "ssh", "mosh", "autossh"):
+		addresses = []string{first(behind(args, 0, sshOptions...)), option(args, "-J")}
+	case name == "socat":
+		for _, arg := range args {
+			_, address, _ := strings.Cut(arg, ":") // TCP:example.com:80
+			addresses = append(addresses, address)
+		}
+	case match.In(name, dialers...):
+		addresses = operands(args)
+	default:
+		addresses = addressOperands(name, args)
+	}
+
+	return slices.DeleteFunc(addresses, func(a string) bool { return a == "" || match.HasPrefix(a, "/", "file:") })
+}
+
+// addressOperands returns the arguments of any program that have the form of an address, or that name a host.
+func addressOperands(name string, args []string) (addresses []string) {
+	copies := match.In(name, "scp", "rsync", "rclone")
+	for i, arg := range args {
+		if strings.ContainsAny(arg, " \n") || (i > 0 && match.In(args[i-1], forPeople...)) {
+			continue
+		}
+		if key, value, found := strings.Cut(arg, "="); found && !strings.Contains(key, ":") {
+			arg = value
+		}
+
+		login, _, hasColon := strings.Cut(arg, ":")
+		if strings.Contains(arg, "://") || (hasColon && (copies || strings.Contains(login, "@"))) {
+			addresses = append(addresses, arg)
+		}
+	}
+
+	if harmless(name) { // du -h build
+		return addresses
+	}
+	return append(addresses, option(args, "-h", "--host", "--hostname", "--server", "-connect"))
+}
+
+// touchHosts records the addresses of a command, and gives them to its remote effects, which begin at the index before.
+func touchHosts(s *shell.Shell, before int, addresses []string) {
+	for _, address := range addresses {
+		s.TouchHost(address)
+	}
+
+	for i := before; i < len(s.Findings); i++ {
+		// An effect without a subject is not about what the command names; see [shell.Shell.ReportAbout].
+		finding := &s.Findings[i]
+		if finding.Where == "remote" && finding.Subject != "" && finding.Addresses == nil {
+			finding.Addresses = addresses
+		}
+	}
+}
+
+// touchFiles records what a command does to the files that it names, where its function reports only harm.
+func touchFiles(s *shell.Shell, name string, args []string, in string) {
+	ops := operands(args)
+	each := func(does string, files []string, tree bool) {
+		for _, file := range files {
+			s.TouchFile(does, file, tree)
+		}
+	}
+
+	switch {
+	case match.In(name, "touch", "mkdir", "truncate", "mkfifo"):
+		each("write", operands(args, "-d", "-r", "-t", "-s"), false)
+	case match.In(name, "chmod", "chown", "chgrp", "chattr", "setfacl"):
+		each("write", ops, has(args, "-R|--recursive"))
+	case name == "rmdir":
+		each("delete", ops, false)
+	case match.In(name, compressors...) && !has(args, "-c|--stdout|-t|-l"):
+		each("write", ops, has(args, "-r"))
+	case name == "patch":
+		each("write", ops[:min(len(ops), 1)], false)
+		touchPatched(s, in, option(args, "-i", "--input"))
+	case match.In(name, "curl", "wget"):
+		touchDownload(s, name, args)
+	case match.In(name, printers...), name == "git":
+	default:
+		touchOperands(s, name, args)
+	}
+}
+
+// touchOperands assumes that a program reads the files that it names, unless it says that it changes them.
+func touchOperands(s *shell.Shell, name string, args []string) {
+	ops := operands(args)
+	if harmless(name) {
+		args = nil // ls -o and wc -w write nothing
+	}
+
+	if name != "find" && name != "unzip" {
+		s.TouchFile("write", option(args, "-o", "--output", "--out", "--output-file", "--outfile"), false)
+	}
+
+	formats := match.HasSuffix(name, "fmt", "format") || match.In(name, "black", "isort", "prettier", "dos2unix") ||
+		match.In(first(ops), "fmt", "format", "fix")
+	rewrites := has(args, "--write|--fix|--in-place|--inplace|-i=inplace") ||
+		(formats && !has(args, "--check|-check|--diff|--dry-run")) ||
+		match.In(name, "vim", "vi", "nvim", "ex", "ed", "emacs", "nano")
+
+	for i, op := range ops {
+		isScript := i == 0 && code.Language(name) != ""
+		switch {
+		case strings.Contains(op, "\n"):
+		case rewrites && !isScript:
+			s.TouchFile("write", op, path.Clean(op) != ".")
+		default:
+			s.TouchOperand("read", op)
+		}
+	}
+}
+
+func touchDownload(s *shell.Shell, name string, args []string) {
+	request := parseRequest(name, args)
+	if request.out == "" && (name == "wget" || has(args, "-O|--remote-name")) {
+		request.out = path.Base(request.url)
+	}
+
+	if request.out != "" && request.out != "-" {
+		folder := option(args, "-P", "--directory-prefix", "--output-dir")
+		s.TouchFile("write", path.Join(folder, request.out), false)
+	}
+}
+
+// touchPatched records the files that a unified diff changes. The diff is the input, or in a file.
+func touchPatched(s *shell.Shell, in, file string) {
+	diff := s.Learn(in)
+	if file != "" && file != "-" {
+		diff, _ = s.Content(file)
+	}
+
+	for line := range strings.Lines(diff) {
+		if !match.HasPrefix(line, "--- ", "+++ ") {
+			continue
+		}
+
+		name, _, _ := strings.Cut(strings.TrimSpace(line[len("+++ "):]), "\t")
+		if match.HasPrefix(name, "a/", "b/") {
+			name = name[len("a/"):]
+		}
+		s.TouchFile("write", name, false)
+	}
+}
+
+// touchCopy records where a copy or a link of a file or folder arrives.
+func touchCopy(s *shell.Shell, from, to string) {
+	if mayBeFolder(s, to) {
+		s.TouchFile("write", cmp.Or(to, ".")+"/"+path.Base(from), mayBeFolder(s, from))
+	}
+	if isDir, _ := s.IsDir(to); !isDir && !match.HasSuffix(to, "/", ".") {
+		s.TouchFile("write", to, mayBeFolder(s, from))
+	}
+}
+
+// touchSynced records the files of this machine that rsync changes.
+func touchSynced(s *shell.Shell, args, sources []string, to string) {
+	for _, from := range sources {
+		if has(args, "--remove-source-files") {
+			s.TouchFile("delete", from, true)
+		}
+		if strings.HasSuffix(from, "/") { // the content, not the folder
+			from += "."
+		}
+		if !strings.Contains(to, ":") {
+			touchCopy(s, from, to)
+		}
+	}
+}
+
+// mayBeFolder asks the disk whether a path is a folder, or else guesses from its name.
+func mayBeFolder(s *shell.Shell, name string) bool {
+	if isDir, known := s.IsDir(name); known {
+		return isDir
+	}
+	return len(path.Ext(name)) <= 1
+}

@@ -1,0 +1,123 @@
+package shell
+
+import (
+	"cmp"
+	"path"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/label"
+	"github.com/bizra/bizra/guard/place"
+)
+
+// Most of what a call does is too ordinary to report, such as a download or a new temporary file. But a user's rule may
+// be about exactly that host or file. So the shell also keeps touches: findings that count only if they get a label.
+
+// touchesMax is the number of touches of one call. Beyond it, the call counts as code that the guard did not follow.
+const touchesMax = 20_000
+
+// Touch adds a finding that counts only if it gets a label.
+func (s *Shell) Touch(f Finding) {
+	if len(s.Touches) >= touchesMax {
+		s.exhaust()
+		return
+	}
+
+	f.Part = cmp.Or(f.Part, s.part)
+	f.Unplaced = s.Unplaced
+	s.Touches = append(s.Touches, f)
+}
+
+// TouchFile records that the command reads, writes, deletes or sends a file. tree includes the content of a folder.
+func (s *Shell) TouchFile(does, name string, tree bool) {
+	s.touchFile(name, label.File{Does: does, Tree: tree})
+}
+
+// TouchOperand is like [Shell.TouchFile] for a word that may not be the name of a file.
+func (s *Shell) TouchOperand(does, word string) {
+	s.touchFile(word, label.File{Does: does, Guess: true})
+}
+
+func (s *Shell) touchFile(name string, file label.File) {
+	if name == "" || name == "-" {
+		return
+	}
+
+	// Classifying a path is slow, so [Shell.Placed] does it only for the touches that get a label.
+	s.Touch(Finding{
+		Effect: effect.Effect{Does: file.Does, What: "files"},
+		Part:   cmp.Or(s.part, name),
+		Files:  s.spellings(name, file),
+	})
+}
+
+// TouchHost records that the command connects to an address.
+func (s *Shell) TouchHost(address string) {
+	s.Touch(Finding{Effect: effect.Effect{Does: "read", What: "service", Where: "remote"}, Addresses: []string{address}})
+}
+
+// Placed returns the effect of a touch with its place.
+func (s *Shell) Placed(touch Finding) effect.Effect {
+	e := touch.Effect
+	if e.Where != "" {
+		return e
+	}
+
+	file := touch.Files[len(touch.Files)-1]
+	e.Where = s.Map.At(s.Real(file.Path)).Where
+	switch {
+	case file.Remote, e.Does == "send":
+		e.Where = "remote"
+	case e.Does == "write" && (e.Where == "home" || e.Where == "system"):
+		e.Where = "cache" // as for other files that programs keep there; a harmful write has a finding of its own
+	}
+	return e
+}
+
+// ReportFile adds an effect on a file. tree includes the content of a folder.
+func (s *Shell) ReportFile(e effect.Effect, name string, tree bool) {
+	before := len(s.Findings)
+	s.Report(e, s.Real(name))
+	if len(s.Findings) > before {
+		s.Findings[before].Files = s.spellings(name, label.File{Does: e.Does, Tree: tree})
+	}
+}
+
+// Search records that a name stands for all paths that a pattern matches, as the output of find does.
+func (s *Shell) Search(name, pattern string) {
+	s.searches[s.Abs(name, s.Dir)] = s.Abs(pattern, s.Dir)
+}
+
+// spellings returns the paths that a name stands for. It resolves what only the shell knows, and leaves the disk to
+// package label.
+func (s *Shell) spellings(name string, file label.File) (files []label.File) {
+	file.Remote = s.Remote
+	add := func(p string) {
+		file.Path = p
+		files = append(files, file)
+	}
+
+	abs := s.Abs(name, s.Dir)
+	if pattern, searched := s.searches[abs]; searched {
+		add(pattern)
+	}
+	add(abs)
+
+	// The path abs is clean, but link/.. is the folder above the link's target, and link/ is the target.
+	if before, after, found := strings.Cut("./"+name+"/", "/../"); found {
+		add(s.Abs(strings.TrimPrefix(before, "./"), s.Dir) + "/../" + after)
+	}
+	if strings.HasSuffix(name, "/") {
+		add(abs + "/.")
+	}
+
+	if linked := s.throughLinks(abs); linked != abs {
+		add(linked)
+	}
+	for inside, outside := range s.Mounts {
+		if place.Under(abs, inside) && path.IsAbs(outside) {
+			add(outside + strings.TrimPrefix(abs, inside))
+		}
+	}
+	return files
+}
