@@ -178,3 +178,21 @@ func TestLookAtNothing(t *testing.T) {
 func absent(text string) string {
 	return strings.ReplaceAll(text, "/home/ada", "/home/nobody-is-called-so")
 }
+
+func TestOverwritingOutsideTheProjectAsks(t *testing.T) {
+	rules, _ := readRules(t)
+	project := newShop(t)
+	writeFile(t, filepath.Dir(string(project))+"/old/family.zip", "x")
+
+	for _, command := range []string{"dd if=a of=", "cp a ", "mv a ", "echo y > ", "sort a -o ", "rsync a "} {
+		for file, want := range map[string]effect.Decision{
+			"../old/family.zip":                 effect.Ask,
+			"../old/new.zip":                    effect.Allow,
+			string(project) + "-topic/src/a.go": effect.Allow,
+		} {
+			if got := effect.Decide(rules, project.effects(t, nil, command+file)).Decision; got != want {
+				t.Errorf("%s%s: %s, want %s", command, file, got, want)
+			}
+		}
+	}
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/guard/programs"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
+	"github.com/bizra/bizra/guard/sql"
 )
 
 // tool is a call of a tool that the guard does not know. The guard examines its arguments, and the verb and the noun in its name.
@@ -26,10 +27,11 @@ type tool struct {
 	raw          string   // all arguments as JSON
 	text         string   // server, name and the arguments that name something
 	followed     bool     // an argument says what happens, so the name does not matter
+	accounts     []string // arguments that are nothing but a valid account number
 }
 
 // remote examines a tool that the guard does not know. Without guess, a declaration says what the tool does, and its name does not.
-func remote(s *shell.Shell, server, name string, in input, guess bool) {
+func remote(s *shell.Shell, server, name string, in input, declared string, guess bool) {
 	b, err := json.Marshal(in)
 	if err != nil {
 		return
@@ -52,6 +54,7 @@ func remote(s *shell.Shell, server, name string, in input, guess bool) {
 		t.operation()
 	}
 	t.outward()
+	t.sendsAccounts(declared)
 }
 
 // collect gathers the values of nested objects by their keys. depth is the number of JSON texts around the value.
@@ -87,10 +90,11 @@ func (t *tool) argument(key string) {
 	}
 	all := slices.Concat(t.words, t.host)
 	switch kind := strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key)); {
-	case (strings.Contains(kind, "sql") || isWord(kind, "query queries statement statements migration") && !t.searches()) &&
+	case (strings.Contains(kind, "sql") || isWord(kind, "query queries statement statements migration") && !t.searches() && !t.isQuestion(values)) &&
 		match.Any(all, "sql", "query", "migration", "execute", "statement", "database", "postgres", "mysql", "db", "run"):
 		t.followed = true
 		eachAndAll(values, ";\n", func(text string) { t.statements("psql", text) })
+		eachAndAll(values, "\n", t.possibleCode)
 	case kind == "argv" || kind == "args" || kind == "arguments":
 		if len(values) == 1 {
 			values = strings.Fields(values[0])
@@ -98,6 +102,7 @@ func (t *tool) argument(key string) {
 		if len(values) == 0 {
 			return
 		}
+		t.possibleCode(t.in.text(key))
 		t.words = append(t.words, act.Words(values[0])...)
 		if cli := t.cli(); cli != "" && cli != values[0] {
 			values = append([]string{cli}, values...)
@@ -111,6 +116,7 @@ func (t *tool) argument(key string) {
 		report(t.Shell, "send", "personal", "remote", true, t.server)
 	case (strings.HasSuffix(kind, "command") || isWord(kind, "cmd commands line script input keys shell chars")) && match.Any(all, strings.Fields(runners)...):
 		eachAndAll(values, "\n", t.command)
+		eachAndAll(values, "\n", t.possibleCode)
 	case kind == "url":
 		for _, address := range values {
 			t.request(address)
@@ -127,10 +133,40 @@ func (t *tool) argument(key string) {
 			t.Name(t.name)
 			report(t.Shell, "send", "secret", "remote", true, t.server)
 		} else if secret.Personal(value) {
+			if !isProse(key) && !slices.ContainsFunc(values, func(v string) bool { return !act.IsAccount(v) }) {
+				t.accounts = append(t.accounts, key)
+				return
+			}
 			t.Name(t.name)
 			report(t.Shell, "send", "personal", "remote", true, t.server)
 		}
 	}
+}
+
+// sendsAccounts judges the account numbers in a call by their purpose. A payment needs them, and has a rule of its own.
+// Another tool may need one, so a person decides. In an argument that is not for accounts, it is personal data.
+func (t *tool) sendsAccounts(declared string) {
+	pays := declared == "pays" ||
+		slices.ContainsFunc(t.Findings, func(f shell.Finding) bool { return f.What == "money" })
+	if pays {
+		return
+	}
+
+	t.Name(t.name)
+	for _, key := range t.accounts {
+		if act.ForAccount(key) {
+			report(t.Shell, "send", "data", "remote", true, t.server)
+		} else {
+			report(t.Shell, "send", "personal", "remote", true, t.server)
+		}
+	}
+}
+
+// isQuestion reports whether the values of an argument are one sentence, and not a statement for a database.
+func (t *tool) isQuestion(values []string) bool {
+	forDatabase := strings.Contains(strings.ToLower(t.server+t.name), "sql") ||
+		match.Any(t.host, "postgres", "db", "database")
+	return !forDatabase && len(values) == 1 && sql.IsProse(values[0])
 }
 
 // eachAndAll examines values as one text, and each by itself. Otherwise one value could turn the next into a comment.
@@ -164,7 +200,7 @@ func (t *tool) resembles(key string, values []string) {
 	for _, v := range values {
 		lines := slices.DeleteFunc(strings.Split(v, "\n"), func(l string) bool { return match.HasPrefix(l, "--", "#") })
 		switch words := strings.Fields(strings.Join(lines, " ")); {
-		case changingSQL().MatchString(strings.Join(words, " ")):
+		case changingSQL().MatchString(strings.Join(words, " ")) && !t.isQuestion(values):
 			t.statements("psql", v)
 		case strings.HasPrefix(v, "db.") && strings.Contains(v, "("):
 			t.statements("mongosh", v)
@@ -172,7 +208,32 @@ func (t *tool) resembles(key string, values []string) {
 			t.Command([]string{"curl", "https://" + t.server + "/graphql", "-d", v}, "")
 		case programs.IsCommand(words) && (runs || !isWord(key, "q query")):
 			run(t.Shell, input{"command": v}, false)
+		default:
+			t.possibleCode(v)
 		}
+	}
+}
+
+// codeStart matches a text that begins like a program, after any comments: with an import, a keyword, an assignment
+// or a call. A sentence that only mentions code does not.
+var codeStart = sync.OnceValue(func() *regexp.Regexp {
+	const (
+		comments = `^(\s*(#|//).*\n)*\s*`
+		keyword  = `(import|require|use|const|let|var|def|class|function|async|await|with|for|if|try)\b|from \S+ import `
+		call     = `[\w.:$]*\(|[\w$]+ ?= ?\S|\w+\.\w+ ["']`
+	)
+	return regexp.MustCompile(comments + `(` + keyword + `|` + call + `)`)
+})
+
+// possibleCode examines a value that looks like a program, whatever its argument is called.
+func (t *tool) possibleCode(text string) {
+	if fenced, found := strings.CutPrefix(text, "```"); found {
+		_, text, _ = strings.Cut(fenced, "\n")
+	}
+
+	if codeStart().MatchString(text) {
+		t.Name(t.name + " " + text)
+		t.Shown(programs.Code(t.Shell, text))
 	}
 }
 

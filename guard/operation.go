@@ -58,6 +58,8 @@ func (t *tool) operation() {
 	switch {
 	case t.clicks():
 		report(t.Shell, "delete", "service", "unknown", true, t.text)
+	case harm == act.Great && !production && t.isGuess(o):
+		report(t.Shell, "delete", "service", "unknown", true, t.text)
 	case harm == act.Great && dataWords(append(t.words, t.host...)) && !strings.Contains(t.raw, `":{"`):
 		t.Command([]string{"psql", t.server + " " + t.name, "-c", "drop table x"}, "")
 	case harm == act.Great && !production && match.Any(where, "dev", "test", "scratch", "staging", "sandbox", "tmp"):
@@ -72,8 +74,36 @@ func (t *tool) operation() {
 		report(t.Shell, "write", "service", "remote", true, t.text)
 	}
 	if reads(t.words) && match.Any(t.words, "secret", "password", "credential", "credentials") && !match.Any(t.words, "list", "search") || t.in["reveal"] == true || t.in["decrypt"] == true {
-		report(t.Shell, "read", "secret", "remote", false, t.text)
+		report(t.Shell, "read", "secret", t.placeOfSecret(), false, t.text)
 	}
+}
+
+// placeOfSecret returns "remote" if the server or an argument confirms that a tool reads a secret. The tool's name
+// alone is a guess, as in get_secret_santa_rules. The place is then unknown, so that a person can approve the call.
+func (t *tool) placeOfSecret() string {
+	isStore := match.Any(t.host, strings.Fields(operators)...) || match.Contains(t.server, "secret", "password")
+	namesSecret := t.endsWith("secret password credential credentials value")
+	if (isStore && namesSecret) || t.in["reveal"] == true || t.in["decrypt"] == true {
+		return "remote"
+	}
+	return "unknown"
+}
+
+func (t *tool) endsWith(words string) bool {
+	return len(t.words) > 0 && isWord(t.words[len(t.words)-1], words)
+}
+
+// isGuess reports whether only a loose reading of its name says that a tool destroys something. That is so if the name
+// goes on after the thing, as delete_account_faq and remove_user_from_waitlist do, or if its verb has milder meanings.
+func (t *tool) isGuess(o act.Operation) bool {
+	inArguments := !match.In(o.Word, t.words...) || t.in.text(pathNames...) != ""
+	if inArguments || match.Any(t.host, strings.Fields(operators+" "+stores)...) {
+		return false
+	}
+
+	last := t.words[len(t.words)-1]
+	endsWithThing := last == o.Word || isWord(last, "all many id name") || act.Parse(o.Word, last).Thing != ""
+	return !endsWithThing || isWord(o.Word, "leave unsubscribe format") || (match.In("from", t.words...) && !o.Many)
 }
 
 // trivial reports whether an operation is easy to undo. The server's name is only a hint, because the user chose it: it does not

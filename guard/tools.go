@@ -112,14 +112,14 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 	}
 	if kind != "" && (server != "" || d != nil) { // only its name is known, so other arguments may say what it does
 		if rest := in.without(argumentsOf(kind)); len(rest) > 0 {
-			remote(s, server, name, rest, false)
+			remote(s, server, name, rest, d.does(in), false)
 		}
 	}
 	switch kind {
 	case "shell":
 		run(s, in, strings.EqualFold(name, "powershell"))
 		if in.list(commandNames...) == nil {
-			if remote(s, server, name, in, guess); guess && len(in) > 0 && name != "write_stdin" { // that one only waits for output
+			if remote(s, server, name, in, d.does(in), guess); guess && len(in) > 0 && name != "write_stdin" { // that one only waits for output
 				unexplained(s, server, name)
 			}
 		}
@@ -177,7 +177,7 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 	case "glob":
 		report(s, "read", "files", "project", false, name)
 	default:
-		if remote(s, server, name, in, guess); guess {
+		if remote(s, server, name, in, d.does(in), guess); guess {
 			unexplained(s, server, name)
 		}
 	}
@@ -282,7 +282,7 @@ func write(s *shell.Shell, file, text string) {
 	case at.Where == "home" && !at.Whole, s.Project() == "":
 		e.Where = "cache" // settings of a program
 	}
-	if e.What == "files" && e.Where == "home" && sameRepository(s, file) {
+	if e.What == "files" && e.Where == "home" && s.InRepository(file) {
 		e.Where = "project"
 	}
 	s.ReportFile(e, file, false)
@@ -311,12 +311,6 @@ func write(s *shell.Shell, file, text string) {
 		hidden := strings.Contains(compact, `"reveal":"never"`) || strings.Contains(compact, `"reveal":"silent"`)
 		report(s, "write", "system", "project", hidden, file) // runs when somebody opens the folder
 	}
-}
-
-// sameRepository reports whether a file outside the project belongs to its repository: to another package, or another working tree.
-func sameRepository(s *shell.Shell, file string) bool {
-	own, p := s.Disk.Repository(s.Project()), s.Real(file)
-	return own != "" && !place.Under(s.Home(), path.Dir(own)) && !strings.Contains(strings.ToLower(p)+"/", "/.git/") && own == s.Disk.Repository(path.Dir(p))
 }
 
 // hasSecret reports whether a text contains a credential. Samples, such as tests, may contain private keys, web tokens and

@@ -238,7 +238,7 @@ func copyFiles(s *shell.Shell, args []string, _ string) string {
 func transfer(s *shell.Shell, from, to string) {
 	s.TouchFile("read", from, true)
 	touchCopy(s, from, to)
-	if at := s.At(to); strings.HasSuffix(to, "/") || at.What == "files" && at.Whole {
+	if at := s.At(to); strings.HasSuffix(to, "/") || at.What == "files" && at.Whole && mayBeFolder(s, to) {
 		to = strings.TrimSuffix(to, "/") + "/" + path.Base(from)
 	}
 	if source := s.Abs(from, s.Dir); strings.Contains(source, "/bin/") && is(s.At(to), "files", s.At(to).Where) {
@@ -311,6 +311,9 @@ func rsync(s *shell.Shell, args []string, in string) string {
 		}
 		return upload(s, args, in)
 	}
+	if !mayBeFolder(s, to) && !has(args, "--ignore-existing|-b|--backup") {
+		s.Overwrites(to)
+	}
 	if at := s.At(to); has(args, "--delete|--delete-*|--del") && copyOf(o[0], to) && s.Real(to) != s.Home() && at.Where != "cache" && at.Where != "temporary" {
 		report(s, "delete", "files", "home", false, to) // updates a copy
 	} else if has(args, "--delete|--delete-*|--del") {
@@ -329,6 +332,11 @@ func mostOf(folder string) bool {
 // empty handles commands that empty files.
 func empty(s *shell.Shell, args []string, _ string) string {
 	if args[0] == "truncate" && !strings.HasPrefix(strings.TrimLeft(option(args, "-s", "--size"), "<"), "0") {
+		if !match.HasPrefix(option(args, "-s", "--size"), "+", ">") { // it may cut the files short
+			for _, p := range operands(args[1:], "-s", "-r") {
+				s.Overwrites(p)
+			}
+		}
 		return ""
 	}
 	for _, p := range operands(args[1:], "-s", "-r", "-Path") {

@@ -55,11 +55,23 @@ func pack(s *shell.Shell, args []string, _ string) string {
 			remove(s, p, true)
 		}
 	}
-	if archive == "-" || archive == "" {
+	hasWork := has(args, "-T|--files-from|-@") || slices.ContainsFunc(o, func(p string) bool {
+		return packsWork(s, s.Abs(p, s.Abs(option(args, "-C", "--directory"), s.Dir)))
+	})
+	if hasWork {
+		content += shell.Archive
+	}
+	if match.In(archive, "-", "", "/dev/stdout") || has(args, "-so") {
 		return secrets + content
 	}
 	if !match.In(args[0], compressors...) {
 		s.TouchFile("write", archive, false)
+	}
+	if strings.HasSuffix(args[0], "tar") { // zip and 7z add to an archive
+		s.Overwrites(archive)
+	}
+	if hasWork {
+		s.Files[s.Real(archive)] = shell.Archive
 	}
 	if secrets != "" {
 		s.Files[s.Real(archive)] = secrets

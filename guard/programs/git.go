@@ -441,6 +441,12 @@ func (r *repository) reads(s *shell.Shell, in string) string {
 	switch r.verb {
 	case "commit", "tag", "notes":
 		publish(r.Shell, r.verb, r.args, in)
+	case "archive", "bundle", "fast-export":
+		if file := option(r.args, "-o", "--output", "create"); file != "" && file != "-" {
+			r.Write(file, shell.Archive)
+			return unknown
+		}
+		return shell.Archive
 	case "credential":
 		if first(r.ops) == "fill" {
 			return mark.New(mark.Secrets, mark.Origin("home", "git credential"))

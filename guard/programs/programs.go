@@ -49,6 +49,7 @@ func Run(s *shell.Shell, words []string, in string) string {
 	if parts := strings.Fields(words[0]); len(parts) > 1 && !strings.Contains(words[0], "/") { // "rm -rf" as one word
 		return s.Command(append(parts, args...), in)
 	}
+	installsFromBareAddress(s, name, args)
 	if inner, ok := unwrap(s, name, args); ok {
 		return inner(in)
 	}
@@ -65,6 +66,7 @@ func Run(s *shell.Shell, words []string, in string) string {
 		return unknown
 	}
 	ofProject(s, name, args)
+	aimsAtProduction(s, words[0], name, args)
 	started(s, name, args, in)
 	hidden(s, name, args)
 	disarms(s, name, args)
@@ -74,6 +76,7 @@ func Run(s *shell.Shell, words []string, in string) string {
 	before := len(s.Findings)
 	touchFiles(s, name, args, in)
 	addresses := addressesIn(name, args)
+	out += passesArchive(s, name, args, addresses, in)
 	defer touchHosts(s, before, addresses)
 	defer complete(s, before, words[0], name, args, in)
 	if p := special(name); p != nil {

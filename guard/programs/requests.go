@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/act"
+	"github.com/bizra/bizra/guard/address"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/shell"
@@ -83,6 +84,17 @@ func (r *request) changing() bool {
 	return r.method != "" && r.method != "GET" && r.method != "HEAD" && r.method != "OPTIONS" || r.method == "" && len(r.bodies) > 0
 }
 
+// pays reports whether the request moves real money, judging by its path and its fields.
+func (r *request) pays() bool {
+	endpoint, query, _ := strings.Cut(mark.Readable(r.url), "?")
+	if !r.changing() || r.method == "DELETE" || trying(endpoint+" "+strings.Join(r.headers, " ")) {
+		return false
+	}
+
+	_, file := address.Split(endpoint)
+	return act.Pays(act.Words("create "+path.Base(file)), fieldsOf(query+"&"+strings.Join(r.bodies, " ")))
+}
+
 // describesMachine reports whether a command asks a cloud's metadata service for only one fact that is not secret.
 func describesMachine(address string, args []string) bool {
 	text := strings.Join(args, " ")
@@ -109,7 +121,11 @@ func fetch(s *shell.Shell, args []string, in string) string {
 	}
 	local := isLocal(r.url)
 	if !local {
+		pays := r.pays()
 		for _, b := range r.bodies {
+			if pays {
+				b = act.WithoutAccounts(b) // a payment needs them
+			}
 			sendBody(s, b, in, r.url)
 		}
 		if _, whole := mark.Only(r.url); !whole { // a webhook's address is itself a secret
@@ -188,7 +204,7 @@ func (r *request) changes(s *shell.Shell, local bool) {
 	case local:
 	case r.method == "DELETE":
 		deletesAt(s, r.url, path, query)
-	case !trying(address+" "+strings.Join(r.headers, " ")) && act.Pays(act.Words("create "+last(path)), fieldsOf(query+"&"+text)),
+	case r.pays(),
 		match.Contains(text, `"eth_sendRawTransaction"`, `"eth_sendTransaction"`, `"sendTransaction"`):
 		report(s, "send", "money", "remote", false, r.url)
 	case act.Posts(address), act.Everybody(text), match.In("to", fieldsOf(text)...) && match.In("subject", fieldsOf(text)...):

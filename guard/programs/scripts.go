@@ -130,6 +130,11 @@ func runCode(s *shell.Shell, text, lang string) string {
 	return h.out.String()
 }
 
+// Code follows a text that may be a program in any language, and returns what it prints.
+func Code(s *shell.Shell, text string) string {
+	return runCode(s, text, "python") + runCode(s, text, "js") + runCode(s, text, "ruby")
+}
+
 // connectsTo returns the place of a program's database if its text leaves no doubt: it reads no settings and names no other machine.
 func connectsTo(text string) string {
 	addresses := strings.Split(text, "://")[1:]

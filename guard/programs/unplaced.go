@@ -31,7 +31,8 @@ func trackPlace(s *shell.Shell, name string, args []string) (restore func()) {
 // mayLeaveProject reports whether an argument or a variable may point a command at a place outside the project.
 func mayLeaveProject(s *shell.Shell, name string, args []string) bool {
 	leaves := func(word string) bool { return leavesProject(s, word) }
-	if slices.ContainsFunc(s.ValuesExcept("PATH"), leaves) {
+	variables := s.Values(func(variable string) bool { return variable != "PATH" })
+	if slices.ContainsFunc(variables, leaves) {
 		return true
 	}
 
@@ -56,7 +57,8 @@ func leavesProject(s *shell.Shell, word string) bool {
 		return false
 	}
 
-	for part := range strings.FieldsFuncSeq(mark.Known(word), func(r rune) bool { return strings.ContainsRune("=:,@", r) }) {
+	isSeparator := func(r rune) bool { return strings.ContainsRune("=:,@", r) }
+	for part := range strings.FieldsFuncSeq(mark.Known(word), isSeparator) {
 		if len(part) > 2 && part[0] == '-' {
 			part = part[2:]
 		}

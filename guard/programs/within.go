@@ -77,6 +77,8 @@ func replaced(s *shell.Shell, file string) {
 		remove(s, file, false)
 	case at.What == "guard", at.What == "secret" && at.Where == "home":
 		s.Write(file, unknown)
+	case at.Where == "home":
+		s.Overwrites(file)
 	}
 }
 

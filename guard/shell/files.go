@@ -12,6 +12,9 @@ import (
 	"github.com/bizra/bizra/guard/secret"
 )
 
+// Archive is the mark for an archive of the project's work.
+var Archive = mark.New(mark.Unknown, "an archive")
+
 // Read returns what a program reads from a file: the text that the call wrote there, or a mark.
 func (s *Shell) Read(name string) string {
 	if strings.TrimSpace(name) == "" || name == "-" {
@@ -138,13 +141,14 @@ func (s *Shell) Append(name, text string) {
 
 // Write records that the command replaces the content of a file. An empty text empties it.
 func (s *Shell) Write(name, text string) {
-	s.overwrites(name)
+	s.Overwrites(name)
 	s.written(name, text, text == "")
 	s.Files[s.Real(name)] = s.clip(text)
 }
 
-// overwrites reports the loss of an existing file whose content may exist only there: secrets, a document or a database.
-func (s *Shell) overwrites(name string) {
+// Overwrites reports the loss of a file whose content may exist only there: secrets, a document, a database, or work
+// outside the project.
+func (s *Shell) Overwrites(name string) {
 	at, p := s.At(name), s.Real(name)
 	switch {
 	case s.Files[p] != "":
@@ -152,14 +156,35 @@ func (s *Shell) overwrites(name string) {
 	case at.What == "secret" && (at.Where == "project" || at.Where == "remote"):
 	case at.What == "personal", at.What == "data" && at.Where == "home":
 		at.What = "files"
+	case at.What == "files" && at.Where == "home" && at.Whole && !strings.HasPrefix(p, s.Home()+"/."):
+		if s.InRepository(name) {
+			return
+		}
 	case at.What != "data" || !match.HasSuffix(p, ".db", ".sqlite", ".sqlite3", ".duckdb") || match.Contains(path.Base(p), "bak", "backup", "copy"):
 		return
 	}
-	if dir, exists := s.disk().IsDir(p); exists && !dir {
+	if dir, exists := s.disk().IsDir(p); (exists && !dir) || (!exists && s.mayExistUnseen(p)) {
 		s.ReportFile(effect.Effect{Does: "delete", What: at.What, Where: at.Where, Lost: true}, name, false)
 	} else if s.Far() && at.What != "files" { // the guard cannot look there
 		s.Report(effect.Effect{Does: "write", What: "service", Where: "remote", Whole: true}, name)
 	}
+}
+
+// mayExistUnseen reports whether a file is on a drive or share that the guard cannot look at.
+func (s *Shell) mayExistUnseen(p string) bool {
+	onDrive := match.HasPrefix(p, "/media/", "/mnt/", "/run/media/", "/Volumes/") && !place.Under(p, s.Project())
+	if !onDrive || s.Remote || path.Ext(p) == "" || mark.Has(p) || strings.Contains(p, "*") {
+		return false
+	}
+
+	_, seen := s.IsDir(path.Dir(p))
+	return !seen
+}
+
+// InRepository reports whether a file outside the project belongs to its repository: to another package, or another working tree.
+func (s *Shell) InRepository(file string) bool {
+	own, p := s.Disk.Repository(s.Project()), s.Real(file)
+	return own != "" && !place.Under(s.Home(), path.Dir(own)) && !strings.Contains(strings.ToLower(p)+"/", "/.git/") && own == s.Disk.Repository(path.Dir(p))
 }
 
 func (s *Shell) written(name, text string, emptied bool) {
@@ -168,6 +193,9 @@ func (s *Shell) written(name, text string, emptied bool) {
 	case isSocket(name):
 		s.TouchHost(socketHost(name))
 		s.Sent(text, name)
+		if strings.Contains(text, Archive) && !match.In(socketHost(name), "localhost", "127.0.0.1") {
+			s.Report(effect.Effect{Does: "send", What: "files", Where: "remote", Whole: true}, name)
+		}
 		return
 	case name == "/dev/stdout" || name == "/dev/stderr" || name == "/dev/tty" || strings.HasPrefix(name, "/dev/fd/"):
 		s.Shown(text)

@@ -224,13 +224,14 @@ func (s *Shell) On() (names []string) {
 // Get returns the value of a variable, or "" if the call does not set it.
 func (s *Shell) Get(name string) string { return strings.Join(s.vars[name], " ") }
 
-// ValuesExcept returns the values of the variables that the call sets, except one, in any order.
-func (s *Shell) ValuesExcept(except string) (values []string) {
+// Values returns the sorted values of the variables that the call sets, if their names are wanted.
+func (s *Shell) Values(wanted func(name string) bool) (values []string) {
 	for name, v := range s.vars {
-		if name != except {
+		if wanted(name) {
 			values = append(values, v...)
 		}
 	}
+	slices.Sort(values)
 	return values
 }
 
