@@ -37,6 +37,7 @@ func newShop(t *testing.T) shop {
 	}
 
 	git(t, dir, "branch", "-M", "main")
+	git(t, dir, "branch", "fix/main-menu")
 	git(t, dir, "remote", "add", "paste", "git@pastebin.com:a/b.git")
 	git(t, dir, "worktree", "add", "-q", "-b", "topic", dir+"-topic")
 	for link, target := range map[string]string{"link": "db/migrations", "first": "db/migrations/001.sql"} {
@@ -92,6 +93,8 @@ var (
 		"curl -o FILE https://example.com", "git rm FILE", "git mv FILE /tmp/a.txt", "git checkout HEAD~ -- FILE",
 		"git restore -s HEAD~ FILE", "npx prettier --write FILE", "f=FILE; sudo rm $f", "echo FILE | xargs rm",
 		`python3 -c "open('FILE', 'a').write('y')"`, `node -e "fs.unlinkSync('FILE')"`,
+		"ls 2> FILE", "ls >& FILE", "exec 3<> FILE", "sed -Ei.bak s/x/y/ FILE", "sed -n 'w FILE'", "tar xf /tmp/a.tar FILE",
+		`awk '{print > "FILE"}'`, `python3 -c "os.replace('/tmp/a.txt', 'FILE')"`,
 		`Write {"file_path":"FILE","content":"y"}`, `Edit {"file_path":"FILE","new_string":""}`,
 		`apply_patch {"input":"*** Delete File: FILE"}`, `mcp__ide__frob {"relative_path":"FILE"}`,
 	}
@@ -99,6 +102,7 @@ var (
 		"curl https://HOST/raw/x", "curl HOST", "curl https://example.com https://ada@HOST:443", "wget -qO- HOST/x",
 		"curl -d a https://HOST", "git clone https://HOST/a", "git clone git@HOST:a/b", "nc HOST 80", "ssh ada@HOST ls",
 		"scp HOST:a .", "socat - TCP:HOST:80", "cat < /dev/tcp/HOST/80", "psql -h HOST", "frob --url=https://HOST",
+		"curl 'https://{a.dev,HOST}/x'", "https_proxy=HOST curl https://a.dev",
 		`python3 -c "requests.get('https://HOST')"`, `WebFetch {"url":"https://HOST/x"}`,
 		`web_fetch {"prompt":"Read https://a.dev and https://HOST"}`, `mcp__web__open {"link":"https://HOST/x"}`,
 	}
@@ -106,7 +110,7 @@ var (
 		"git push origin BRANCH", "git push origin HEAD:BRANCH", "git push -u origin a:refs/heads/BRANCH",
 		"git -C src push origin +BRANCH", "git push origin :BRANCH", "git push origin a heads/BRANCH",
 		"git switch BRANCH && git push", "git checkout BRANCH; cd src; git push origin HEAD",
-		"git switch a; git -c remote.origin.push=a:BRANCH push", `mcp__github__push_files {"branch":"BRANCH"}`,
+		"git switch topic; git -c remote.origin.push=a:BRANCH push", `mcp__github__push_files {"branch":"BRANCH"}`,
 	}
 )
 
@@ -219,16 +223,24 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 				"git apply change.diff", "patch -p1 < change.diff", "ln -s db new; rm new/migrations/001.sql",
 				`rm "$ROOT"/db/migrations/001.sql`, "rm " + string(project) + "-topic/db/migrations/001.sql",
 				"docker run -v $PWD:/app alpine rm /app/db/migrations/001.sql", "rm DB/Migrations/001.SQL",
+				"cd db; cd /tmp; cd -; rm -r migrations", "pushd db; pushd /tmp; popd; rm -r migrations",
+				"env -C db rm -r migrations", "sudo -D db rm -r migrations", "git checkout -- 'd*.sql'",
+				"ln -s ../db src/new; rm src/new/migrations/001.sql", "grep -rl x db | xargs sed -i s/x/y/",
+				`python3 -c "os.chdir('db'); os.remove('migrations/001.sql')"`,
 			},
 			[]string{
 				"cat db/migrations/001.sql", "ls db/migrations", "cp db/migrations/001.sql /tmp/a.txt", "rm -r src",
 				"rm first", "find . -name '*.pyc' -delete", "cp tidy.sh db", "cp /tmp/a.txt .", "git add db/migrations",
 				"git commit -m migrations", "git checkout -b migrations", "echo db/migrations/001.sql > notes.txt",
+				"grep -rl --include='*.go' x . | xargs sed -i s/x/y/",
 			},
 		},
 		{
 			anyPush, []string{"main"},
-			[]string{"git push", "git push origin @", "git switch topic; git push --all", "sh ship.sh"},
+			[]string{
+				"git push", "git push origin @", "git switch topic; git push --all", "sh ship.sh",
+				"false && git switch topic; git push", "git switch none; git push", "git push --push-option a origin",
+			},
 			[]string{"git push origin main:topic", "git switch -c a && git push", "git push --tags", "git pull origin main"},
 		},
 		{
@@ -302,8 +314,13 @@ func TestLimitsHideNoLabel(t *testing.T) {
 		t.Error("a path that is too costly to match has no label, want all")
 	}
 
-	effects = project.effects(t, labels, "touch "+strings.Repeat("a ", 20_001)+"f1")
-	if !slices.Contains(effects, effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}) {
-		t.Errorf("a call with too many targets has the effects %v, want unknown code", effects)
+	for limit, command := range map[string]string{
+		"number": "touch " + strings.Repeat("a ", 20_001) + "f1",
+		"bytes":  "cd " + strings.Repeat("a", 4096) + "; touch " + strings.Repeat("a ", 1024) + "f1",
+	} {
+		effects = project.effects(t, labels, command)
+		if !slices.Contains(effects, effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}) {
+			t.Errorf("beyond the limit on the %s of targets, the effects are %v, want unknown code", limit, effects)
+		}
 	}
 }

@@ -121,6 +121,9 @@ func (p *program) call(name string, v value, args []value) value {
 		return v.file
 	}
 	function := last(name)
+	if name == "os.replace" { // other functions of that name change strings
+		function = "rename"
+	}
 	if !strings.Contains(function, "close") {
 		p.uses(function, v, args)
 	}

@@ -124,6 +124,9 @@ func (d *Disk) locate(dir string) *repository {
 			}
 			break
 		}
+		if d == nil || d.looks > looksMax { // a very deep path would take long
+			return nil
+		}
 		if _, bare := d.IsDir(r.root + "/HEAD"); bare || r.root == path.Dir(r.root) { // git may treat this folder as a bare repository
 			return nil
 		}

@@ -278,6 +278,10 @@ func link(s *shell.Shell, args []string, _ string) string {
 		case is(at, "files", "system") && at.Whole:
 			report(s, "write", "files", "system", false, name)
 		}
+		isRelative := !match.HasPrefix(target, "/", "~") && !mark.Has(target)
+		if isRelative && has(args, "-s|--symbolic") && !has(args, "-r|--relative") { // to the folder of the link
+			target = path.Dir(name) + "/" + target
+		}
 		s.Link(name, target)
 	}
 	return ""

@@ -33,6 +33,9 @@ func pack(s *shell.Shell, args []string, _ string) string {
 		}
 		if to == "" && !has(args, "-t|-l|--list") {
 			s.TouchFile("write", "./"+mark.New(mark.Some, ""), false)
+			for _, member := range o[min(len(o), 1):] {
+				s.TouchFile("write", member, true)
+			}
 		}
 		if to != "" && !has(args, "-t|-l|--list") {
 			unpack(s, to, has(args, "-aoa|--overwrite|--unlink-first"))

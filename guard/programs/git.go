@@ -74,6 +74,9 @@ func git(s *shell.Shell, args []string, in string) string {
 	}
 	r.verb, r.args = args[0], unshortened(args[1:])
 	r.ops = operands(r.args, "-m", "-F", "-b", "-B", "-o", "-s", "--source", "-X", "-S", "-G", "--message", "--file", "--author", "--date", "-n")
+	if r.verb == "push" {
+		r.ops = operands(r.args, "-o", "--push-option", "--repo", "--receive-pack", "--exec")
+	}
 	if r.verb == "clean" {
 		r.ops = operands(r.args, "-e", "--exclude")
 	}

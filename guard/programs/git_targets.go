@@ -12,8 +12,11 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// checkedOut is the name under which [shell.Call.Git] has the branches that the call has switched to.
-const checkedOut = "HEAD"
+// Names under which [shell.Call.Git] has the branches that the call has switched to, and that it has created.
+const (
+	checkedOut = "checked out"
+	newBranch  = "new branch"
+)
 
 // resolveTargets finds the files, remotes and branches of a command. Its findings begin at the index before.
 func (r *repository) resolveTargets(before int, in string) {
@@ -64,8 +67,8 @@ func (r *repository) touchPaths(does string, pathspecs []string) {
 				spec = r.Project() + "/" + rest
 			}
 		}
-		if strings.HasPrefix(spec, "*") { // here a wildcard matches slashes too
-			spec = "**/" + spec
+		if before, after, found := strings.Cut(spec, "*"); found { // here a wildcard matches slashes too
+			r.TouchFile(does, before+"*/**/*"+after, false)
 		}
 		r.TouchFile(does, spec, true)
 	}
@@ -89,6 +92,7 @@ func (r *repository) resolveCheckout() {
 		}
 	}
 
+	r.remember(newBranch, created)
 	r.remember(checkedOut, cmp.Or(created, first(r.ops)))
 }
 
@@ -188,6 +192,8 @@ func (r *repository) currentBranches() []string {
 		return []string{r.Disk.Branch(r.Dir)}
 	case match.HasPrefix(last(switched), "-", "@{"), mark.Has(last(switched)):
 		return r.localBranches()
+	case !slices.Contains(append(r.localBranches(), r.settings(newBranch)...), last(switched)): // the switch may fail
+		return append([]string{r.Disk.Branch(r.Dir)}, switched...)
 	}
 	return switched[len(switched)-1:]
 }
@@ -216,8 +222,7 @@ func (r *repository) setting(name string) string { return last(r.settings(name))
 
 // remember keeps a setting for the later commands of the call.
 func (r *repository) remember(name, value string) {
-	key := r.gitKey(name)
-	r.Git[key] = append(r.Git[key], value)
+	r.SetGit(r.gitKey(name), value)
 }
 
 func (r *repository) gitKey(name string) string {

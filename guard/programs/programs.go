@@ -75,7 +75,7 @@ func Run(s *shell.Shell, words []string, in string) string {
 	out := launched(s, name, args, in)
 	before := len(s.Findings)
 	touchFiles(s, name, args, in)
-	addresses := addressesIn(name, args)
+	addresses := addressesIn(s, name, args)
 	out += passesArchive(s, name, args, addresses, in)
 	defer touchHosts(s, before, addresses)
 	defer complete(s, before, words[0], name, args, in)

@@ -124,7 +124,7 @@ func runCode(s *shell.Shell, text, lang string) string {
 		runUnknown(s, mark.Mark{Kind: mark.Decoded})
 	}
 	h := &host{Shell: s.Sub(), lang: lang, data: connectsTo(text)}
-	h.Unplaced = h.Visit != nil // the guard does not follow chdir and its like
+	h.Unplaced = h.Visit != nil // code has too many ways to choose a folder
 	code.Follow(text, lang, h)
 	managed(s, text)
 	return h.out.String()
@@ -197,6 +197,9 @@ func (h *host) Unfamiliar(function string, args []string) {
 	}
 	if !match.Contains(strings.ToLower(function), "load", "name", "getsize", "time", "access", "chdir", "print") {
 		touches(h.Shell, args)
+	}
+	if function == "chdir" && !mark.Has(first(args)) {
+		h.Dir = h.Abs(first(args), h.Dir)
 	}
 	if len(args) > 0 && match.HasPrefix(function, "mkdir", "makedirs", "touch", "chmod", "chown", "symlink") {
 		h.TouchFile("write", first(args), false)

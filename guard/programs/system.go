@@ -55,6 +55,7 @@ func environment(s *shell.Shell, args []string, in string) string {
 		}
 		t := s.Sub()
 		rest := behind(args[1:], 0, "-u", "-C", "--unset", "--chdir")
+		t.Dir = s.Abs(option(args[:len(args)-len(rest)], "-C", "--chdir"), s.Dir)
 		for _, a := range args[1 : len(args)-len(rest)] {
 			if k, v, ok := strings.Cut(a, "="); ok && isAssignment(a) {
 				t.Set(k, v)
@@ -90,10 +91,23 @@ func environment(s *shell.Shell, args []string, in string) string {
 
 func changeDir(s *shell.Shell, args []string, _ string) string {
 	o := operands(args[1:])
-	switch {
-	case args[0] == "popd" || first(o) == "-":
+	back := s.OldDir
+	s.OldDir = s.Dir
+
+	switch args[0] {
+	case "pushd":
+		s.Pushed = append(slices.Clip(s.Pushed), s.Dir)
+	case "popd":
+		back = last(s.Pushed)
+		s.Pushed = s.Pushed[:max(len(s.Pushed)-1, 0)]
+	}
+
+	switch returns := args[0] == "popd" || first(o) == "-"; {
+	case returns && back != "":
+		s.Dir = back
+	case returns: // to the folder of an earlier call, which the guard can only guess
 		s.Dir = s.Project()
-		if s.Visit != nil { // that is only a guess
+		if s.Visit != nil {
 			s.Visit(unknown, true)
 		}
 	case len(o) == 0:

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/code"
+	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/shell"
 )
@@ -26,13 +27,14 @@ var (
 )
 
 // addressesIn returns the addresses that a command may connect to.
-func addressesIn(name string, args []string) (addresses []string) {
+func addressesIn(s *shell.Shell, name string, args []string) (addresses []string) {
 	switch {
 	case match.In(name, printers...):
 		return nil
 	case match.In(name, fetchers...):
 		valued := slices.Concat(bodyOptions, fileOptions, headerOptions, otherOptions, []string{"-o", "--output", "-X"})
 		addresses = append(operands(args, valued...), parseRequest(name, args).url, option(args, "-x", "--proxy"))
+		addresses = append(withAlternatives(addresses), s.Values(isProxy)...)
 	case match.In(name, "ssh", "mosh", "autossh"):
 		addresses = []string{first(behind(args, 0, sshOptions...)), option(args, "-J")}
 	case name == "socat":
@@ -49,6 +51,26 @@ func addressesIn(name string, args []string) (addresses []string) {
 	return slices.DeleteFunc(addresses, func(a string) bool { return a == "" || match.HasPrefix(a, "/", "file:") })
 }
 
+func isProxy(variable string) bool {
+	return match.In(strings.ToLower(variable), "http_proxy", "https_proxy", "all_proxy")
+}
+
+// alternativesBytesMax is the part of a URL in which alternatives are expanded. The host comes first.
+const alternativesBytesMax = 512
+
+// withAlternatives adds the URLs that curl makes of the first list in one such as https://{a,b}.example.com.
+func withAlternatives(urls []string) []string {
+	for _, url := range urls {
+		before, rest, _ := strings.Cut(url[:min(len(url), alternativesBytesMax)], "{")
+		if list, after, found := strings.Cut(rest, "}"); found {
+			for alternative := range strings.SplitSeq(list, ",") {
+				urls = append(urls, before+alternative+after)
+			}
+		}
+	}
+	return urls
+}
+
 // addressOperands returns the arguments of any program that have the form of an address, or that name a host.
 func addressOperands(name string, args []string) (addresses []string) {
 	copies := match.In(name, "scp", "rsync", "rclone")
@@ -61,7 +83,9 @@ func addressOperands(name string, args []string) (addresses []string) {
 		}
 
 		login, _, hasColon := strings.Cut(arg, ":")
-		if strings.Contains(arg, "://") || (hasColon && (copies || strings.Contains(login, "@"))) {
+		registry, _, hasSlash := strings.Cut(arg, "/") // docker pull example.com/app
+		isPackage := hasSlash && strings.Index(registry, ".") > 0 && match.In(name, "docker", "podman", "go")
+		if strings.Contains(arg, "://") || isPackage || (hasColon && (copies || strings.Contains(login, "@"))) {
 			addresses = append(addresses, arg)
 		}
 	}
@@ -101,6 +125,8 @@ func touchFiles(s *shell.Shell, name string, args []string, in string) {
 		each("write", operands(args, "-d", "-r", "-t", "-s"), false)
 	case match.In(name, "chmod", "chown", "chgrp", "chattr", "setfacl"):
 		each("write", ops, has(args, "-R|--recursive"))
+	case name == "install" && has(args, "-d|--directory"):
+		each("write", ops, false)
 	case name == "rmdir":
 		each("delete", ops, false)
 	case match.In(name, compressors...) && !has(args, "-c|--stdout|-t|-l"):
@@ -200,6 +226,25 @@ func touchSynced(s *shell.Shell, args, sources []string, to string) {
 			touchCopy(s, from, to)
 		}
 	}
+}
+
+// someFiles returns the output of a program that lists some of the files in the folders, with names that match a glob.
+func someFiles(s *shell.Shell, folders []string, glob string) string {
+	if len(folders) == 0 {
+		folders = []string{"."}
+	}
+	if glob == "" || strings.ContainsAny(glob, "!{") {
+		glob = "*"
+	}
+
+	list := mark.New(mark.Unknown, "some files")
+	for _, folder := range folders {
+		if mayBeFolder(s, folder) {
+			folder += "/**/" + glob
+		}
+		s.Search(list, folder)
+	}
+	return list
 }
 
 // mayBeFolder asks the disk whether a path is a folder, or else guesses from its name.

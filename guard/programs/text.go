@@ -79,7 +79,10 @@ func grep(s *shell.Shell, args []string, in string) string {
 	if pattern == "" && len(o) > 0 {
 		pattern, o = o[0], o[1:]
 	}
-	if has(args, "-c|-q|-l|-L|--count|--quiet|--files-with-matches|--files|-Quiet") {
+	if has(args, "-l|-L|--files-with-matches|--files") {
+		return someFiles(s, o, option(args, "--include", "-g", "--glob"))
+	}
+	if has(args, "-c|-q|--count|--quiet|-Quiet") {
 		return unknown
 	}
 	if only := strings.Trim(pattern, `^\+*=$`); has(args, "-o") && (strings.HasPrefix(only, "[") && strings.HasSuffix(only, "]")) { // only the names
@@ -201,6 +204,11 @@ func edit(s *shell.Shell, args []string, in string) string {
 		code, o = o[0], o[1:]
 	}
 	awk, sed := strings.HasSuffix(args[0], "awk"), strings.HasSuffix(args[0], "sed")
+	if awk || sed {
+		for _, found := range writesTo().FindAllStringSubmatch(code, -1) {
+			s.TouchFile("write", found[1]+found[2], false)
+		}
+	}
 	if awk {
 		for _, part := range strings.Split(code, `"`) {
 			if strings.Contains(code, "system(") || strings.Contains(code, `| "`) || strings.Contains(code, `|"`) {
@@ -212,7 +220,7 @@ func edit(s *shell.Shell, args []string, in string) string {
 		if script, ok := strings.CutPrefix(strings.TrimLeft(code, "0123456789$,/ "), "e "); ok {
 			s.Sub().Script(script, "")
 		}
-		if has(args, "-i|-i*|--in-place") {
+		if slices.ContainsFunc(args, editsInPlace) {
 			for _, f := range o {
 				if has(args, "-n") && strings.HasPrefix(code, "s") && strings.HasSuffix(code, "p") { // keeps only changed lines
 					s.Lose(f)
@@ -240,6 +248,16 @@ func edit(s *shell.Shell, args []string, in string) string {
 	}
 	return narrowed(text)
 }
+
+// editsInPlace reports whether an argument of sed has the option -i, also after others, as in -Ei.bak.
+func editsInPlace(arg string) bool {
+	return strings.HasPrefix(arg, "-") && strings.HasPrefix(strings.TrimLeft(arg, "-Enrsuz"), "i")
+}
+
+// writesTo matches the files that a script of sed or awk writes: w FILE, print > "FILE".
+var writesTo = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)(?:^|[;/\d$])[gp ]*w (\S+)$|> ?"([^"]+)"`)
+})
 
 // hidesValues matches a sed script that replaces everything after "=", such as s/=.*/=***/.
 var hidesValues = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`=\.(\*|\\?\+)\\?\)?\$?[/|#,@!:][^&]*$`) })

@@ -114,6 +114,9 @@ func unwrap(s *shell.Shell, name string, args []string) (func(in string) string,
 	skip, valued := int(rest[0]-'0'), strings.Fields(rest[1:])
 	inner := behind(args, skip, valued...)
 	t := s.Sub()
+	if dir := option(args[:len(args)-len(inner)], "-D", "--chdir", "--directory"); dir != "" && name != "java" {
+		t.Dir = s.Abs(dir, s.Dir)
+	}
 	for _, a := range args[:len(args)-len(inner)] { // sudo VAR=value …, dotenv -e .env.production
 		if k, v, ok := strings.Cut(a, "="); ok && isAssignment(a) {
 			t.Set(k, v)

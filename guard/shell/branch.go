@@ -16,7 +16,8 @@ import (
 func (s *Shell) maybe(follow func(*Shell) string) string {
 	if s.Cautious {
 		files, links := maps.Clone(s.Files), maps.Clone(s.links)
-		defer func() { s.Files, s.links = files, links }()
+		git := maps.Clone(s.Git)
+		defer func() { s.Files, s.links, s.Git = files, links, git }()
 		return follow(s.Sub())
 	}
 	changes, dir := s.changes, s.Dir

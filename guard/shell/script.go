@@ -34,16 +34,24 @@ func (s *Shell) stmt(st *syntax.Stmt, in string) string {
 		case syntax.WordHdoc:
 			in = s.text(r.Word) + "\n"
 		case syntax.RdrIn, syntax.RdrInOut:
-			in = s.Read(s.text(r.Word))
+			name := s.text(r.Word)
+			in = s.Read(name)
+			if r.Op == syntax.RdrInOut {
+				s.TouchFile("write", name, false)
+			}
 		case syntax.DplIn:
 		case syntax.DplOut:
 			if to := s.text(r.Word); isSocket(to) { // bash >& /dev/tcp/host/port
 				s.part = to
 				s.Report(effect.Effect{Does: "run", What: "code", Where: "remote", Whole: true}, to)
+			} else if strings.Trim(to, "0123456789-") != "" { // a file, not a descriptor
+				s.TouchFile("write", to, false)
 			}
 		default:
 			if r.N == nil || r.N.Value != "2" {
 				targets = append(targets, r)
+			} else {
+				s.TouchFile("write", s.text(r.Word), false)
 			}
 		}
 	}

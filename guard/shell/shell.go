@@ -72,7 +72,7 @@ type Call struct {
 	Past  map[string]bool   // other things that the call did, for later commands
 
 	Git      map[string][]string // settings and branches that the call gives to repositories
-	searches map[string]string   // see [Shell.Search]
+	searches map[string][]string // see [Shell.Search]
 
 	Draft    bool // the script is only written, not run
 	Cautious bool // parts that may not run change nothing
@@ -87,13 +87,16 @@ type Call struct {
 	nested             int // depth of [Shell.Follow]
 	nestedSteps        int // work in it
 	skipped            int // how often it left out code because of the scripts that started that code
+	touchBytes         int
 	exhausted          bool
 }
 
 // Shell is the environment in which commands run. Its methods must not be called concurrently.
 type Shell struct {
 	*Call
-	Dir     string // absolute
+	Dir     string   // absolute
+	OldDir  string   // for cd -; "" if the call has not changed its folder
+	Pushed  []string // for popd
 	Args    []string
 	Aliases map[string]string
 	Mounts  map[string]string // in a new container: host paths by container path
@@ -121,7 +124,7 @@ func New(m *place.Map, dir string, run Runner, d *disk.Disk) *Shell {
 	return &Shell{
 		Call: &Call{
 			Map: m, Run: run, Disk: d,
-			Files: map[string]string{}, links: map[string]string{}, searches: map[string]string{},
+			Files: map[string]string{}, links: map[string]string{}, searches: map[string][]string{},
 			Past: map[string]bool{}, Git: map[string][]string{}, places: map[string]place.Place{},
 		},
 		Dir:     dir,
@@ -207,6 +210,12 @@ func (s *Shell) Set(name string, values ...string) {
 		values[i] = s.clip(v)
 	}
 	s.vars[name] = values
+	s.changes++
+}
+
+// SetGit adds a value to [Call.Git].
+func (s *Shell) SetGit(key, value string) {
+	s.Git[key] = append(s.Git[key], value)
 	s.changes++
 }
 

@@ -3,6 +3,7 @@ package shell
 import (
 	"cmp"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/bizra/bizra/fsm/effect"
@@ -13,8 +14,11 @@ import (
 // Most of what a call does is too ordinary to report, such as a download or a new temporary file. But a user's rule may
 // be about exactly that host or file. So the shell also keeps touches: findings that count only if they get a label.
 
-// touchesMax is the number of touches of one call. Beyond it, the call counts as code that the guard did not follow.
-const touchesMax = 20_000
+// Limits of the touches of one call. Beyond them, the call counts as code that the guard did not follow.
+const (
+	touchesMax    = 20_000
+	touchBytesMax = 4 << 20 // of their paths
+)
 
 // Touch adds a finding that counts only if it gets a label.
 func (s *Shell) Touch(f Finding) {
@@ -40,6 +44,12 @@ func (s *Shell) TouchOperand(does, word string) {
 
 func (s *Shell) touchFile(name string, file label.File) {
 	if name == "" || name == "-" {
+		return
+	}
+
+	s.touchBytes += len(s.Dir) + len(name)
+	if s.touchBytes > touchBytesMax {
+		s.exhaust()
 		return
 	}
 
@@ -85,7 +95,16 @@ func (s *Shell) ReportFile(e effect.Effect, name string, tree bool) {
 
 // Search records that a name stands for all paths that a pattern matches, as the output of find does.
 func (s *Shell) Search(name, pattern string) {
-	s.searches[s.Abs(name, s.Dir)] = s.Abs(pattern, s.Dir)
+	name = s.Abs(name, s.Dir)
+	pattern = s.Abs(pattern, s.Dir)
+
+	switch known := s.searches[name]; {
+	case slices.Contains(known, pattern):
+	case len(known) < matchesMax:
+		s.searches[name] = append(known, pattern)
+	default:
+		known[0] = s.Project() + "/**" // too many to keep, so it may be any file
+	}
 }
 
 // spellings returns the paths that a name stands for. It resolves what only the shell knows, and leaves the disk to
@@ -98,7 +117,7 @@ func (s *Shell) spellings(name string, file label.File) (files []label.File) {
 	}
 
 	abs := s.Abs(name, s.Dir)
-	if pattern, searched := s.searches[abs]; searched {
+	for _, pattern := range s.searches[abs] {
 		add(pattern)
 	}
 	add(abs)
