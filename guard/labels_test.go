@@ -93,8 +93,8 @@ var (
 		"curl -o FILE https://example.com", "git rm FILE", "git mv FILE /tmp/a.txt", "git checkout HEAD~ -- FILE",
 		"git restore -s HEAD~ FILE", "npx prettier --write FILE", "f=FILE; sudo rm $f", "echo FILE | xargs rm",
 		`python3 -c "open('FILE', 'a').write('y')"`, `node -e "fs.unlinkSync('FILE')"`,
-		"ls 2> FILE", "ls >& FILE", "exec 3<> FILE", "sed -Ei.bak s/x/y/ FILE", "sed -n 'w FILE'", "tar xf /tmp/a.tar FILE",
-		`awk '{print > "FILE"}'`, `python3 -c "os.replace('/tmp/a.txt', 'FILE')"`,
+		"ls 2> FILE", "ls >& FILE", "exec 3<> FILE", "sed -Ei.bak s/x/y/ FILE", "sed -n 'w FILE'",
+		"tar xf /tmp/a.tar FILE", `awk '{print > "FILE"}'`, `python3 -c "os.replace('/tmp/a.txt', 'FILE')"`,
 		`Write {"file_path":"FILE","content":"y"}`, `Edit {"file_path":"FILE","new_string":""}`,
 		`apply_patch {"input":"*** Delete File: FILE"}`, `mcp__ide__frob {"relative_path":"FILE"}`,
 	}
@@ -217,9 +217,10 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 		{
 			anyChange, migrationPatterns,
 			[]string{
-				"rm -r db/migrations", "rm -r db", "rm -r d*", "mv db old", "rm d?/mig*/*", "rm */*/*.sql", "echo y > first",
+				"rm -r db/migrations", "rm -r db", "rm -r d*", "mv db old", "rm d?/mig*/*", "rm */*/*.sql",
 				"find . -name '001*' -delete", "find db -type f | xargs rm", "find . -mtime +1 -exec rm {} +",
-				"cp /tmp/2.sql db/migrations", "rsync -a /tmp/new/ db", "chmod -R 700 db", "git rm '*.sql'", "sh tidy.sh",
+				"cp /tmp/2.sql db/migrations", "rsync -a /tmp/new/ db", "chmod -R 700 db", "git rm '*.sql'",
+				"echo y > first", "sh tidy.sh",
 				"git apply change.diff", "patch -p1 < change.diff", "ln -s db new; rm new/migrations/001.sql",
 				`rm "$ROOT"/db/migrations/001.sql`, "rm " + string(project) + "-topic/db/migrations/001.sql",
 				"docker run -v $PWD:/app alpine rm /app/db/migrations/001.sql", "rm DB/Migrations/001.SQL",
@@ -241,7 +242,7 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 				"git push", "git push origin @", "git switch topic; git push --all", "sh ship.sh",
 				"false && git switch topic; git push", "git switch none; git push", "git push --push-option a origin",
 			},
-			[]string{"git push origin main:topic", "git switch -c a && git push", "git push --tags", "git pull origin main"},
+			[]string{"git push origin main:topic", "git switch -c a && git push", "git push --tags", "git pull"},
 		},
 		{
 			effect.Match{}, []string{"pastebin.com", "pastebin.com/a/*", "https://pastebin.com/a"},

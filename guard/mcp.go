@@ -90,7 +90,8 @@ func (t *tool) argument(key string) {
 	}
 	all := slices.Concat(t.words, t.host)
 	switch kind := strings.ToLower(strings.NewReplacer("_", "", "-", "").Replace(key)); {
-	case (strings.Contains(kind, "sql") || isWord(kind, "query queries statement statements migration") && !t.searches() && !t.isQuestion(values)) &&
+	case (strings.Contains(kind, "sql") || isWord(kind, "query queries statement statements migration") && !t.searches()) &&
+		!t.isQuestion(values) &&
 		match.Any(all, "sql", "query", "migration", "execute", "statement", "database", "postgres", "mysql", "db", "run"):
 		t.followed = true
 		eachAndAll(values, ";\n", func(text string) { t.statements("psql", text) })

@@ -184,3 +184,21 @@ func TestLabelsMax(t *testing.T) {
 		}
 	}
 }
+
+func FuzzLabels(f *testing.F) {
+	for _, seed := range []string{`["b","a","b"]`, `["a b"]`, `[""]`, `null`, `"a"`} {
+		f.Add([]byte(seed))
+	}
+
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var labels, again effect.Labels
+		if json.Unmarshal(text, &labels) != nil {
+			return
+		}
+
+		written, _ := json.Marshal(labels)
+		if err := json.Unmarshal(written, &again); err != nil || again != labels {
+			t.Errorf("%q was read as %q, and then as %q: %v", text, labels, again, err)
+		}
+	})
+}

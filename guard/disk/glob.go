@@ -8,8 +8,11 @@ import (
 	"github.com/bmatcuk/doublestar/v4"
 )
 
-// entriesMax is the number of entries of folders that [Disk.Glob] reads for one call.
-const entriesMax = 20_000
+// Limits of [Disk.Glob].
+const (
+	entriesMax      = 20_000 // of folders, for one call
+	patternBytesMax = 4096   // the longest path on Linux
+)
 
 // Fresh returns the same disk with limits of its own, for work that must not use up those of other work.
 func (d *Disk) Fresh() *Disk {
@@ -29,7 +32,7 @@ func (d *Disk) Fresh() *Disk {
 // Glob returns the existing paths that match an absolute pattern. The name ** matches any number of names; it follows
 // no links, and does not enter .git and node_modules. complete is false if a limit ended the search.
 func (d *Disk) Glob(pattern string) (paths []string, complete bool) {
-	if d == nil {
+	if d == nil || len(pattern) > patternBytesMax {
 		return nil, false
 	}
 
@@ -57,10 +60,13 @@ type search struct {
 
 // expand finds the paths below dir that match the names.
 func (s *search) expand(dir string, names []string) {
-	for len(names) > 1 && !strings.ContainsAny(names[0], "*?[") {
-		dir = path.Join(dir, names[0])
-		names = names[1:]
+	plain := 0
+	for plain < len(names)-1 && !strings.ContainsAny(names[plain], "*?[") {
+		plain++
 	}
+	dir = path.Join(dir, strings.Join(names[:plain], "/"))
+	names = names[plain:]
+
 	if len(names) == 0 {
 		s.found = append(s.found, dir)
 		return

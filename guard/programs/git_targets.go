@@ -106,7 +106,8 @@ func (r *repository) resolveBranches(before int) {
 		r.Findings[i].Branches = branches
 	}
 	if r.has("-d|--delete|-D|-m|-M|--move|-f|--force") || r.verb == "update-ref" {
-		r.Touch(shell.Finding{Effect: effect.Effect{Does: "write", What: "history", Where: "project"}, Branches: branches})
+		change := effect.Effect{Does: "write", What: "history", Where: "project"}
+		r.Touch(shell.Finding{Effect: change, Branches: branches})
 	}
 }
 

@@ -48,8 +48,8 @@ func packsWork(s *shell.Shell, operand string) bool {
 }
 
 var (
-	packageManagers = strings.Fields(`npm pnpm yarn bun deno pip pipx uv poetry pdm pipenv conda mamba micromamba gem bundle
-		cargo go composer dotnet nuget helm cpanm luarocks`)
+	packageManagers = strings.Fields(`npm pnpm yarn bun deno pip pipx uv poetry pdm pipenv conda mamba micromamba
+		gem bundle cargo go composer dotnet nuget helm cpanm luarocks`)
 	packageRunners = strings.Fields("npx pnpx bunx uvx")
 	installVerbs   = strings.Fields("install i ci add get require update upgrade sync restore download dlx set config")
 )

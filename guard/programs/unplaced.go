@@ -70,7 +70,9 @@ func leavesProject(s *shell.Shell, word string) bool {
 		if strings.ContainsAny(part, "*?[") {
 			paths, complete = s.Disk.Glob(s.Real(part))
 		}
-		if !complete || slices.ContainsFunc(append(paths, s.Real(part)), func(p string) bool { return !inProject(s, p) }) {
+		paths = append(paths, s.Real(part))
+
+		if !complete || slices.ContainsFunc(paths, func(p string) bool { return !inProject(s, p) }) {
 			return true
 		}
 	}

@@ -181,10 +181,14 @@ func (s *Shell) mayExistUnseen(p string) bool {
 	return !seen
 }
 
-// InRepository reports whether a file outside the project belongs to its repository: to another package, or another working tree.
+// InRepository reports whether a file outside the project belongs to its repository: to another package, or
+// another working tree.
 func (s *Shell) InRepository(file string) bool {
 	own, p := s.Disk.Repository(s.Project()), s.Real(file)
-	return own != "" && !place.Under(s.Home(), path.Dir(own)) && !strings.Contains(strings.ToLower(p)+"/", "/.git/") && own == s.Disk.Repository(path.Dir(p))
+	if own == "" || place.Under(s.Home(), path.Dir(own)) {
+		return false
+	}
+	return !strings.Contains(strings.ToLower(p)+"/", "/.git/") && own == s.Disk.Repository(path.Dir(p))
 }
 
 func (s *Shell) written(name, text string, emptied bool) {

@@ -193,7 +193,8 @@ func (g *Governor) covers(s *Standing, c *Call) bool {
 
 	// An effect in the home or the system is outside by its nature, and the person has approved a rule that says so.
 	unplaced = slices.DeleteFunc(unplaced, func(e effect.Effect) bool {
-		return slices.Contains([]string{"home", "system", "cache"}, e.Where) && slices.Contains(s.rule.Match.Where, e.Where)
+		isOutside := e.Where == "home" || e.Where == "system" || e.Where == "cache"
+		return isOutside && slices.Contains(s.rule.Match.Where, e.Where)
 	})
 	if effect.Decide([]effect.Rule{s.rule}, unplaced).Decision != effect.Allow {
 		return false
