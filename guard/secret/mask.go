@@ -16,11 +16,15 @@ const hidden = "…"
 // span is a part of a text to hide. Its first keep characters stay visible.
 type span struct{ start, end, keep int }
 
+func (s span) of(text string) string { return text[s.start:s.end] }
+
 // Mask hides the credentials in a text for display. The first characters of an issued key stay visible.
 func Mask(text string) string {
 	var spans []span
-	for _, m := range Find(text) {
-		spans = append(spans, span{m.Start, m.End, min(4, (m.End-m.Start)/4)})
+	for _, h := range locate(text) {
+		first := &h.parts[0]
+		first.keep = min(4, (first.end-first.start)/4)
+		spans = append(spans, h.parts...)
 	}
 	spans = slices.Concat(spans, assigned(text), handed(text), loose(text))
 	if len(spans) == 0 {

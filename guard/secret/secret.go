@@ -1,9 +1,10 @@
 // Package secret finds credentials and personal numbers in text.
 //
-// [Find] knows the formats of issued keys, private keys, signed web tokens, addresses with passwords, and long random values
-// that are named as a secret. It ignores samples: a value must look random, so "sk_live_your_key_here" does not count. It
-// does not find passwords in plain words, but [Mask] hides them if they are in a place for a password. [Personal] recognises
-// valid numbers of cards, accounts and people. The time is linear in the length of the text.
+// [Find] knows issued keys by the rules of gitleaks, and private keys, signed web tokens, addresses with passwords,
+// and long random values that are named as a secret. It sees through what tools add when they show a file, such as line
+// numbers, escapes and colors. It ignores samples: a value must look random, so "sk_live_your_key_here" does not count.
+// It does not find passwords in plain words, but [Mask] hides them if they are in a place for a password. [Personal]
+// recognises valid numbers of cards, accounts and people. The time is linear in the length of the text.
 package secret
 
 import (
@@ -25,7 +26,8 @@ const (
 	keyBytesMax = 256 // longest part of a key that is examined
 )
 
-// issued lists the formats of issued credentials: kind, minimum length after the prefix, prefixes.
+// issued lists prefixes of credentials: kind, minimum length after the prefix, prefixes. It adds to the rules of
+// gitleaks, which lack some of these vendors, and miss a key that is cut off. Contribute new formats to gitleaks.
 const issued = `
 Stripe key|14|sk_live_ rk_live_ whsec_
 GitHub token|30|ghp_ gho_ ghu_ ghs_ ghr_ github_pat_
@@ -131,7 +133,7 @@ func (f *keyForms) next(text string, i int) int {
 
 var knownForms = sync.OnceValue(func() *keyForms {
 	var all keyForms
-	for _, beginning := range []string{"-----BEGIN ", "eyJ", ":", "="} {
+	for _, beginning := range []string{"eyJ", ":", "="} {
 		all.add(beginning)
 	}
 	for line := range strings.Lines(issued) {
@@ -151,19 +153,17 @@ var knownForms = sync.OnceValue(func() *keyForms {
 	return &all
 })
 
-// Find returns the credentials in a text, in order and without overlap.
-func Find(text string) []Match {
+// ownMatches returns the matches of the forms in this file. With skipData, it leaves out those that are [insideData].
+func ownMatches(text string, skipData bool) []Match {
 	var found []Match
 	known := knownForms()
 	noTokenBefore := 0
-	for i := 0; i < len(text) && len(found) < matchesMax; i++ {
+	for i := 0; i < len(text) && len(found) < hitsMax; i++ {
 		if i = known.next(text, i); i > 0 && letterOrDigit(text[i-1]) && letterOrDigit(text[i]) {
 			continue
 		}
 		var m Match
 		switch c := text[i]; {
-		case c == '-' && strings.HasPrefix(text[i:], "-----BEGIN "):
-			m = privateKey(text, i)
 		case c == ':' && strings.HasPrefix(text[i:], "://"):
 			m = password(text, i)
 		case c == 'e' && i >= noTokenBefore && strings.HasPrefix(text[i:], "eyJ"):
@@ -175,15 +175,14 @@ func Find(text string) []Match {
 			m = named(text, i)
 		}
 		if m.End > 0 {
-			found = append(found, m)
+			if !skipData || m.Kind == "web token" || !insideData(text, m) {
+				found = append(found, m)
+			}
 			i = m.End - 1
 		}
 	}
 	return found
 }
-
-// In reports whether a text contains a credential.
-func In(text string) bool { return len(Find(text)) > 0 }
 
 func letterOrDigit(c byte) bool {
 	return c|0x20-'a' < 26 || c-'0' < 10
@@ -224,27 +223,11 @@ func paddedBase64(text string, from int) bool {
 	return strings.HasPrefix(text[end:], "=") && (end+1 == len(text) || !letterOrDigit(text[end+1]))
 }
 
-// privateKey finds a private key in PEM format. A header without a body, as in a program that reads keys, does not count.
-func privateKey(text string, at int) Match {
-	head, _, ok := strings.Cut(text[at+len("-----BEGIN "):min(len(text), at+80)], "-----")
-	if !ok || !strings.Contains(head, "PRIVATE KEY") {
-		return Match{}
-	}
-	start := at + len("-----BEGIN ") + len(head) + len("-----")
-	for start < len(text) && !letterOrDigit(text[start]) || strings.HasPrefix(text[min(start, len(text)):], "n") && text[start-1] == '\\' {
-		start++
-	}
-	if end := run(text, start, "+/="); end-start >= 30 && varied(text[start:end], 9) {
-		return Match{at, end, "private key"}
-	}
-	return Match{}
-}
-
 // webToken finds a signed JSON Web Token. The sample token of most documentation does not count. If there is no token, next
 // is where to continue the search: candidates before it end with the same signature.
 func webToken(text string, at int) (m Match, next int) {
 	end := run(text, at, "_-.")
-	token := text[at:end]
+	token := strings.TrimRight(text[at:end], ".") // it may end a sentence
 	signature := strings.LastIndexByte(token, '.') + 1
 	payload := strings.LastIndexByte(token[:max(0, signature-1)], '.') + 1
 	if payload == 0 || len(token)-signature < 20 || !varied(token[signature:], 9) || strings.HasPrefix(token[payload:], "eyJzdWIiOiIxMjM0NTY3ODkw") {

@@ -1,0 +1,122 @@
+package secret
+
+import (
+	"cmp"
+	"slices"
+	"sort"
+	"strings"
+)
+
+// hitsMax limits the matches that one search collects.
+const hitsMax = 10_000
+
+// hit is a credential with the places of its parts. It has several if it takes several lines.
+type hit struct {
+	kind, value string
+	parts       []span
+}
+
+func (h hit) start() int { return h.parts[0].start }
+func (h hit) end() int   { return h.parts[len(h.parts)-1].end }
+
+// covers reports whether the other hit begins and ends in parts of this one, and not in the text between them.
+func (h hit) covers(other hit) bool { return h.has(other.start()) && h.has(other.end()-1) }
+
+func (h hit) has(position int) bool {
+	i := sort.Search(len(h.parts), func(i int) bool { return h.parts[i].end > position })
+	return i < len(h.parts) && h.parts[i].start <= position
+}
+
+// Find returns the credentials in a text, in order and without overlap.
+func Find(text string) (found []Match) {
+	end := 0
+	for _, h := range locate(text) {
+		if h.start() >= end && len(found) < matchesMax {
+			end = h.end()
+			found = append(found, Match{h.start(), end, h.kind})
+		}
+	}
+	return found
+}
+
+// In reports whether a text contains a credential.
+func In(text string) bool { return len(Find(text)) > 0 }
+
+// Credential is a credential apart from the form in which a text shows it.
+type Credential struct {
+	Kind  string
+	Value string // without escapes, line numbers and the like
+	Line  int    // of its first occurrence, from 1; escaped line breaks count
+}
+
+// InJSON returns the different credentials in a JSON text. It ignores a match that begins in the middle of base64,
+// because a large image may have one by chance. If complete is false, there were too many to list.
+func InJSON(text []byte) (found []Credential, complete bool) {
+	plain := unescaped(string(text), false).text
+	hits, complete := search(plain, true)
+
+	seen := map[string]bool{}
+	line, counted := 1, 0
+	for _, h := range hits {
+		line += strings.Count(plain[counted:h.start()], "\n")
+		counted = h.start()
+		if !seen[h.value] {
+			seen[h.value] = true
+			found = append(found, Credential{h.kind, h.value, line})
+		}
+	}
+	return found, complete
+}
+
+// KindInJSON returns the kind of the first credential that [InJSON] finds, or "".
+func KindInJSON(text []byte) string {
+	found, _ := InJSON(text)
+	if len(found) == 0 {
+		return ""
+	}
+	return found[0].Kind
+}
+
+// locate returns the credentials in a text that may have escapes.
+func locate(text string) []hit {
+	plain := unescaped(text, true)
+	hits, _ := search(plain.text, false)
+	for i := range hits {
+		hits[i].parts = plain.inSource(hits[i].parts)
+	}
+	return hits
+}
+
+// search returns the credentials in a text without escapes, in order.
+func search(text string, skipData bool) (hits []hit, complete bool) {
+	all := append(privateKeys(text), tokens(text, skipData)...)
+	if whole := joined(text); len(whole.shifts) > 0 {
+		for _, h := range append(privateKeys(whole.text), tokens(whole.text, skipData)...) {
+			h.parts = whole.inSource(h.parts)
+			all = append(all, h)
+		}
+	}
+
+	// Several searches may find the same credential, or a piece of it. The longest match counts.
+	slices.SortStableFunc(all, func(a, b hit) int { return cmp.Or(a.start()-b.start(), b.end()-a.end()) })
+	for _, h := range all {
+		if len(hits) == 0 || !hits[len(hits)-1].covers(h) {
+			hits = append(hits, h)
+		}
+	}
+	return hits, len(all) < hitsMax
+}
+
+// tokens returns the credentials that are one word.
+func tokens(text string, skipData bool) (hits []hit) {
+	matches := ownMatches(text, skipData)
+	if hasToken(text) { // most commands have none, and a process that judges only one need not read the rules
+		matches = append(matches, gitleaksRules().find(text)...)
+	}
+
+	for _, m := range matches {
+		value := strings.TrimRight(text[m.Start:m.End], ".") // it may end a sentence
+		hits = append(hits, hit{m.Kind, value, []span{{start: m.Start, end: m.End}}})
+	}
+	return hits
+}
