@@ -30,6 +30,9 @@ func (g *Governor) Before(ctx context.Context, c *Call) Decision {
 	}
 	ctx, cancel := context.WithTimeout(ctx, recordWithin)
 	defer cancel()
+	if c.Rejected {
+		return now.reject(ctx, now.tools.apply(c), began)
+	}
 	return now.before(ctx, now.tools.apply(c), began)
 }
 

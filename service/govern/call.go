@@ -51,6 +51,8 @@ type Call struct {
 	SubagentType string
 	Permissions  string // the agent's own permission mode
 	Transcript   string // for a [RefusalFinder]
+
+	Rejected bool // the application said no to this waiting call: [Governor.Before] denies it, and ends its approval
 }
 
 // ParseInput reads the arguments of a tool from JSON. It refuses what two parsers could read differently, such as a repeated name.

@@ -110,6 +110,8 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		r.id = value
 	case "input":
 		c.Input, err = govern.ParseInput(value)
+	case "rejected":
+		err = json.Unmarshal(value, &c.Rejected)
 	case "text":
 		r.text, err = stringOf(value, maskBytesMax)
 	case "labels":

@@ -21,7 +21,7 @@ from langchain_core.messages import AIMessage
 from langchain_core.tools import StructuredTool, ToolException
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, MessagesState, StateGraph
-from langgraph.types import Command
+from langgraph.types import Command, interrupt
 from laptop import recorded, results, sign
 from pydantic_ai.mcp import MCPToolset
 from pydantic_ai.models.function import FunctionModel
@@ -205,6 +205,108 @@ def test_only_the_signed_refund_runs(run, failure):
     ended = [(tool.removeprefix("mcp__shop__"), result) for tool, result in results()]
     assert ended == [("get_order", "failed"), ("refund", "done"), ("refund", "done")]
     assert sum(record["input"].get("order") == "small" for record in recorded()) == 1
+
+
+LARGE = {"order": "signed", "amount": 400}
+
+
+def reject_in_langchain(shop, answer=False, graph=False, asynchronous=False, by_id=True):
+    turns = [AIMessage("", tool_calls=[{"name": "refund", "args": LARGE, "id": name}]) for name in "ab"]
+    model = ChatModel(messages=iter([*turns, AIMessage("done")]))
+    agent = create_agent(model, shop.tools, middleware=[bizra.langchain.Govern()], checkpointer=InMemorySaver())
+    if graph:
+        builder = StateGraph(MessagesState).add_node(bizra.langchain.ToolNode(shop.tools))
+        builder.add_node("model", lambda state: {"messages": [model.invoke("go")]})
+        agent = builder.add_edge(START, "model").add_edge("model", "tools").add_edge("tools", "model").compile(InMemorySaver())
+
+    def invoke(value):
+        config = {"configurable": {"thread_id": "1"}}
+        return asyncio.run(agent.ainvoke(value, config)) if asynchronous else agent.invoke(value, config)
+
+    [pause] = invoke({"messages": "go"})["__interrupt__"]
+    assert agent.get_state({"configurable": {"thread_id": "1"}}).next == ("tools",)
+    sign(pause.value["approval"])
+    assert invoke(None)["__interrupt__"] == [pause], "a signature is no answer of the application"
+    return len(invoke(Command(resume={pause.id: answer} if by_id else answer)).get("__interrupt__", []))
+
+
+def reject_in_pydantic_ai(shop):
+    turns = iter([*(pydantic_ai.ToolCallPart("refund", LARGE, name) for name in "ab"), pydantic_ai.TextPart("done")])
+    agent = pydantic_ai.Agent(
+        FunctionModel(lambda *_: pydantic_ai.ModelResponse([next(turns)])),
+        tools=shop.tools,
+        capabilities=[bizra.pydantic_ai.Govern()],
+        output_type=[str, pydantic_ai.DeferredToolRequests],
+    )
+    first = asyncio.run(agent.run("go"))
+    sign(first.output.metadata["a"]["approval"])
+    answers = pydantic_ai.DeferredToolResults(approvals={"a": False})
+    return len(asyncio.run(agent.run(message_history=first.all_messages(), deferred_tool_results=answers)).output.approvals)
+
+
+def reject_in_openai_agents(shop):
+    model = ScriptedModel([*([function_call("refund", LARGE, call_id=name)] for name in "ab"), [assistant_message("done")]])
+    agent = bizra.openai_agents.govern(agents.Agent("shop", model=model, tools=[agents.function_tool(shop.tools[0])]))
+    first = asyncio.run(agents.Runner.run(agent, "go"))
+    [pause] = first.interruptions
+    sign(bizra.openai_agents.approval(pause))
+    state = first.to_state()
+    state.reject(pause)
+    return len(asyncio.run(agents.Runner.run(agent, state)).interruptions)
+
+
+def reject_in_claude(shop, answer):
+    asked = []
+
+    async def ask(tool, arguments, context):
+        if not asked:
+            await asyncio.to_thread(sign, context.title.split()[-1])
+        asked.append(arguments)
+        return answer
+
+    calls = [("Bash", {"command": "touch ran; git reset --hard"})] * 2
+    claude_reads(calls, can_use_tool=ask, allowed_tools=["Bash"], setting_sources=[])
+    assert not Path("ran").exists()
+    return len(asked) - 1
+
+
+@pytest.mark.parametrize(
+    ("run", "options"),
+    [
+        (reject_in_langchain, {}),
+        (reject_in_langchain, {"answer": "no", "by_id": False}),
+        (reject_in_langchain, {"answer": {"decisions": [{"type": "reject"}]}}),
+        (reject_in_langchain, {"graph": True}),
+        (reject_in_langchain, {"graph": True, "by_id": False}),
+        pytest.param(reject_in_langchain, {"asynchronous": True}, marks=NEEDS_311),
+        pytest.param(reject_in_langchain, {"graph": True, "asynchronous": True}, marks=NEEDS_311),
+        (reject_in_pydantic_ai, {}),
+        (reject_in_openai_agents, {}),
+        (reject_in_claude, {"answer": claude.PermissionResultDeny(message="No.")}),
+        (reject_in_claude, {"answer": claude.PermissionResultAllow(updated_input={"command": "ls"})}),
+    ],
+)
+def test_a_rejected_call_does_not_run_although_it_is_signed(run, options):
+    """The model repeats the call after the rejection. Each function returns how often the application is asked again."""
+    shop = Shop(LookupError)
+    assert run(shop, **options) == 1
+    assert not shop.ran
+
+
+def test_langchain_keeps_the_answer_to_a_tools_own_question_apart():
+    def refund(order: str, amount: float) -> str:
+        """Pays money back."""
+        return f"the answer was {interrupt('Sure?')}"
+
+    call = AIMessage("", tool_calls=[{"name": "refund", "args": LARGE, "id": "a"}])
+    model = ChatModel(messages=iter([call, AIMessage("done")]))
+    agent = create_agent(model, [refund], middleware=[bizra.langchain.Govern()], checkpointer=InMemorySaver())
+    config = {"configurable": {"thread_id": "1"}}
+
+    [pause] = agent.invoke({"messages": "go"}, config)["__interrupt__"]
+    subprocess.run(["sign-approval", pause.value["approval"], "--for", "1h"], check=True)
+    assert agent.invoke(Command(resume=True), config)["__interrupt__"][0].value == "Sure?"
+    assert agent.invoke(Command(resume="no"), config)["messages"][-2].content == "the answer was no"
 
 
 def hosted_langchain():

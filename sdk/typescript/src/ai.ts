@@ -2,7 +2,7 @@
 import { types } from "node:util";
 import type { InferToolInput, Tool, ToolApprovalStatus, ToolSet } from "ai";
 import { encode } from "./encode.js";
-import { ApprovalRequired, begin, type Call, type Declaration } from "./guard.js";
+import { ApprovalRequired, begin, reject, type Call, type Declaration } from "./guard.js";
 
 const allowedMax = 1000; // calls of one tool that are allowed and have not started; an older one is judged again
 
@@ -29,6 +29,20 @@ export function govern<Tools extends ToolSet>(
 
 const isAsyncIterable = (value: unknown): value is AsyncIterable<unknown> => Symbol.asyncIterator in Object(value);
 
+const partsOf = (messages: any[]): any[] => messages.flatMap((message) => message.content);
+
+/** Reports whether the model made a call after the application had rejected one. The AI SDK tells no tool of a rejection. */
+function followsRejection(toolCallId: string, messages: any[]): boolean {
+  const parts = partsOf(messages);
+  const questions = parts.filter((part) => part.type === "tool-approval-request" && !part.isAutomatic);
+  const isAnswered = (question: any, approved: boolean, among: any[]) =>
+    among.some((part) => part.approvalId === question.approvalId && part.approved === approved);
+
+  const newest = partsOf(messages.slice(-1));
+  const isResumed = questions.some((question) => question.toolCallId === toolCallId && isAnswered(question, true, newest));
+  return !isResumed && questions.some((question) => isAnswered(question, false, parts));
+}
+
 function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool, Approver] {
   const allowed = new Map<string, Call>();
   const judge = (input: unknown) => begin(name, input, declaration, [input]);
@@ -37,6 +51,9 @@ function governTool(name: string, tool: Tool, declaration?: Declaration): [Tool,
     // The tool's own question comes first. The guard then judges the call in execute.
     const own = tool.needsApproval;
     if (typeof own === "function" ? await own(input, { toolCallId, messages, context }) : own) return "user-approval";
+
+    // A repeat must not run with the signature of the rejected call.
+    if (followsRejection(toolCallId, messages)) await reject(name, input, declaration);
     try {
       const call = await judge(input);
       allowed.set(toolCallId + call.judged, call);

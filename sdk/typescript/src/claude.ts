@@ -5,12 +5,15 @@ import { join } from "node:path";
 import { setTimeout } from "node:timers/promises";
 import type { CanUseTool, HookCallback, HookEvent, Options, PreToolUseHookInput } from "@anthropic-ai/claude-agent-sdk";
 import { encode } from "./encode.js";
-import { ApprovalRequired, Denied, begin, end, type Call, type Declaration } from "./guard.js";
+import { ApprovalRequired, Denied, begin, end, reject, type Call, type Declaration } from "./guard.js";
 
 const waitSecondsMax = 3600; // for a person; the CLI waits longer for the hook, so that the hook always decides
 
 const settingsLeftOut = "bizra leaves out your user's settings of Claude Code, with their permissions. They have the hook of `bizra up`, " +
   'which would refuse calls that wait for a person. To choose yourself, set settingSources, for example to ["project"]';
+
+const denial = (reason: string) =>
+  ({ hookSpecificOutput: { hookEventName: "PreToolUse", permissionDecision: "deny", permissionDecisionReason: reason } }) as const;
 
 function hasInstalledHook({ env = process.env }: Options): boolean {
   const settings = join(env.CLAUDE_CONFIG_DIR || join(homedir(), ".claude"), "settings.json");
@@ -26,8 +29,9 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
   const { canUseTool } = options;
 
   // With the CLI's own ids, a call that bizra's installed hook also sees is recorded once.
+  const originOf = (event: PreToolUseHookInput) => ({ session: event.session_id, call: event.tool_use_id, folder: event.cwd });
   const judge = async (event: PreToolUseHookInput, input = event.tool_input) => {
-    const origin = { session: event.session_id, call: event.tool_use_id, folder: event.cwd };
+    const origin = originOf(event);
     running.set(event.tool_use_id, { event, call: await begin(event.tool_name, input, declarations[event.tool_name], [input], origin) });
   };
 
@@ -37,8 +41,14 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
     const context = { signal, toolUseID: event.tool_use_id, requestId: error.approval, agentID: event.agent_id, decisionReason: error.message };
     const asked = canUseTool(event.tool_name, structuredClone(event.tool_input) as Record<string, unknown>, context);
     const answer = await Promise.race([asked, setTimeout(waitSecondsMax * 1000, null, { ref: false })]);
-    if (answer?.behavior !== "allow") throw answer ? new Denied(answer.message) : error;
-    if (answer.updatedInput && encode(answer.updatedInput) !== encode(event.tool_input)) throw error;
+    if (!answer) throw error;
+
+    // A yes to another input is a no to the one that the person has signed.
+    if (answer.behavior !== "allow" || encode(answer.updatedInput ?? event.tool_input) !== encode(event.tool_input)) {
+      await reject(event.tool_name, event.tool_input, declarations[event.tool_name], originOf(event));
+      if (answer.behavior !== "deny") return denial("The application rejected this call, so it did not run.");
+      return { ...denial(answer.message), continue: !answer.interrupt };
+    }
     await judge(event);
     return { hookSpecificOutput: { hookEventName: "PreToolUse", permissionDecision: "allow" } } as const;
   });
@@ -56,7 +66,7 @@ export function govern(options: Options = {}, declarations: Record<string, Decla
       case "PreToolUse":
         return judgeOnce(event, signal).then(
           (output) => output ?? {}, // the CLI's own permissions still apply
-          (error) => ({ hookSpecificOutput: { hookEventName: "PreToolUse", permissionDecision: "deny", permissionDecisionReason: String(error?.message) } }),
+          (error) => denial(String(error?.message)),
         );
       case "PostToolUse":
       case "PostToolUseFailure":

@@ -70,7 +70,7 @@ export function end(session: string): void {
 }
 
 /** Where a call comes from. Without `call`, each attempt has a new id, so two attempts cannot share an approval. */
-export type Origin = { session?: string; call?: string; folder?: string };
+export type Origin = { session?: string; call?: string; folder?: string; rejected?: boolean };
 
 /** Asks the guard about a call. It returns the call if it may run, and throws {@link Denied} otherwise. */
 export async function begin<Args extends unknown[]>(tool: string, input: unknown, declaration: Declaration<Args> | undefined, args: Args, origin: Origin = {}): Promise<Call> {
@@ -90,6 +90,11 @@ export async function begin<Args extends unknown[]>(tool: string, input: unknown
   if (answer.decision === "wait" && answer.approval) throw new ApprovalRequired(reason, answer.rule, answer.approval);
   if (answer.decision !== "allow") throw new Denied(reason, answer.rule);
   return new Call(guard, ids, judged);
+}
+
+/** Ends the approval of a call that the application has rejected, so that no repeat of the call can use it. */
+export async function reject(tool: string, input: unknown, declaration: Declaration | undefined, origin: Origin = {}): Promise<void> {
+  await begin(tool, input, declaration, [input], { ...origin, rejected: true }).catch(() => {}); // the answer is always a denial
 }
 
 /** A call that the guard has allowed. */

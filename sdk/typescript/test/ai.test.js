@@ -56,6 +56,21 @@ for (const [name, way] of Object.entries(ways)) {
     const results = (await records()).filter((r) => r.result).map((r) => `${r.input.order} ${r.result}`);
     assert.deepEqual(results.sort(), ["missing failed", "signed done", "small done"]);
   });
+
+  test(`${name}: a signed refund that the application rejects does not run, even if the model repeats it`, async () => {
+    const ran = [];
+    const governed = govern({ refund: newTool(({ amount }) => ran.push(amount)) }, { refund: payment });
+    const messages = [{ role: "user", content: "go" }];
+    const first = await way({ model: modelThatCalls(["refund", { amount: 900 }], ["refund", { amount: 500 }]), messages, ...governed });
+    const paused = await requestsIn(first);
+    for (const request of paused) await sign(approvalIn(request.reason));
+
+    const answers = click(paused);
+    answers.content[0].approved = false;
+    messages.push(...(await first.responseMessages), answers);
+    const again = await requestsIn(await way({ model: modelThatCalls(["refund", { amount: 900 }]), messages, ...governed }));
+    assert.deepEqual({ ran, asked: again.length }, { ran: [500], asked: 1 });
+  });
 }
 
 test("the application's own toolApproval cannot run a call, and a tool's own question stays", async () => {

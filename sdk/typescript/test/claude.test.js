@@ -71,6 +71,19 @@ test("the application approves two refunds, and only the signed one runs", async
   assert.deepEqual(outcomes, ["40 done", "ls missing failed", "500 done"]);
 });
 
+test("a signed refund that the application rejects does not run, even if the model repeats it", async () => {
+  const ran = [];
+  const answers = [{ behavior: "deny", message: "Not today." }, { behavior: "allow", updatedInput: { amount: 9 } }, { behavior: "deny", message: "No." }];
+  const canUseTool = async (_name, _input, { decisionReason }) => {
+    await sign(approvalIn(decisionReason));
+    return answers.shift();
+  };
+  const results = await converse([refund(900), refund(900), refund(900)],
+    govern({ mcpServers: shop(ran), allowedTools: ["mcp__shop__refund"], canUseTool }, { mcp__shop__refund: payment }));
+  assert.deepEqual({ ran, answers }, { ran: [], answers: [] });
+  assert.match(results[0], /Not today/);
+});
+
 test("an input that the application changes in its answer is judged again", async () => {
   const ran = [];
   const canUseTool = async (_, { amount }) => ({ behavior: "allow", updatedInput: { amount: amount * 10 } });

@@ -119,30 +119,33 @@ class Call:
         self.output: object = None
         self.error: str | None = None
 
-    def begin(self) -> Denied | None:
+    def begin(self, *, rejected: bool = False) -> Denied | None:
+        """Asks the guard. With `rejected`, the guard denies the call and ends its approval, so that no repeat can use it."""
         with self._blocking_on_faults():
             child = guard.child()
             try:
-                self._accept(child.ask(self._request()).result(child.timeout))
+                self._accept(child.ask(self._request(rejected)).result(child.timeout))
             except concurrent.futures.TimeoutError:
                 raise ConnectionError(child.give_up()) from None
         return self.refusal
 
-    async def abegin(self) -> Denied | None:
+    async def abegin(self, *, rejected: bool = False) -> Denied | None:
         import asyncio  # it takes longer to import than this package
 
         with self._blocking_on_faults():
             child = guard.child()
             try:
-                self._accept(await asyncio.wait_for(asyncio.wrap_future(child.ask(self._request())), child.timeout))
+                self._accept(await asyncio.wait_for(asyncio.wrap_future(child.ask(self._request(rejected))), child.timeout))
             except asyncio.TimeoutError:
                 raise ConnectionError(child.give_up()) from None
         return self.refusal
 
-    def _request(self) -> Message:
+    def _request(self, rejected: bool) -> Message:
         request = {"op": "begin", "agent": self.agent, "session": self.session, "call": self.id, "tool": self.tool}
         declared = self.declaration.for_call(self.arguments)
         more = {"input": plain(self.arguments), "folder": self.folder or os.getcwd()}
+        if rejected:
+            more["rejected"] = True
         return request | more | ({"declared": plain(declared)} if declared else {})
 
     def _accept(self, answer: Message) -> None:

@@ -1,5 +1,6 @@
 """Governs the tools of the Claude Agent SDK. A call that needs a person pauses in the application's `can_use_tool`."""
 
+import copy
 import dataclasses
 import os
 import warnings
@@ -56,12 +57,20 @@ class _Door:
         # The model's side chooses the id. The guard would take a second call for a repeat, which shares the approval.
         first = self.running.setdefault(call.id, call) is call
         refusal, decision = await call.abegin() if first else Denied("Another call with this id still runs."), {}
+        stop = {}
         if isinstance(refusal, ApprovalRequired) and self.ask:
             # The decision "ask" would let another hook or a permission mode answer in place of the person.
             title = f"bizra approve {refusal.approval}"
             context = ToolPermissionContext(tool_use_id=call.id, decision_reason=refusal.reason, title=title)
-            if isinstance(await self.ask(name, arguments, context), PermissionResultAllow):
-                refusal, decision = await call.abegin(), {"permissionDecision": "allow"}
+            answer = await self.ask(name, copy.deepcopy(arguments), context)
+
+            # A yes to other arguments is a no to those that the person has signed.
+            agreed = isinstance(answer, PermissionResultAllow) and answer.updated_input in (None, arguments)
+            refusal = await call.abegin(rejected=not agreed)
+            decision = {"permissionDecision": "allow"}
+            if isinstance(answer, PermissionResultDeny):
+                refusal = Denied(answer.message) if answer.message else refusal
+                stop = {"continue_": False} if answer.interrupt else {}
         if refusal:
             decision = {"permissionDecision": "deny", "permissionDecisionReason": refusal.reason}
             if first:
@@ -70,7 +79,7 @@ class _Door:
             self.running[call.id] = call
             if call.function:
                 call.function.admitted[call.id] = arguments
-        return {"hookSpecificOutput": {"hookEventName": "PreToolUse", **decision}} if decision else {}
+        return {"hookSpecificOutput": {"hookEventName": "PreToolUse", **decision}, **stop} if decision else {}
 
     async def can_use_tool(self, name: str, arguments: dict[str, Any], context: ToolPermissionContext) -> Any:
         """Judges the call again if the application changes its arguments."""

@@ -8,6 +8,7 @@ from langchain.agents.middleware import AgentMiddleware, ToolCallRequest
 from langchain_core.messages import ToolMessage
 from langchain_core.runnables import RunnableConfig
 from langgraph import prebuilt
+from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
 from langgraph.config import get_config
 from langgraph.errors import GraphInterrupt
 from langgraph.func import task
@@ -15,6 +16,9 @@ from langgraph.runtime import Runtime
 from langgraph.types import interrupt
 
 from ._call import ApprovalRequired, Call, Declarations, Denied, not_governed
+
+# The answers to a pause that let a signed call run. Every other one is a rejection.
+_YES = (True, "yes", "approve", "approved", {"approved": True}, {"type": "approve"}, {"decisions": [{"type": "approve"}]})
 
 
 class Govern(AgentMiddleware[Any, Any]):
@@ -25,15 +29,17 @@ class Govern(AgentMiddleware[Any, Any]):
 
     def wrap_tool_call(self, request: ToolCallRequest, handler: Any) -> Any:
         call = self._call(request, "func", "coroutine")
-        if refusal := call.begin():
-            return _refuse(request, refusal)
+        agreed = _earlier_answer(request)
+        if refusal := call.begin(rejected=agreed is False):
+            return _refuse(request, refusal, may_pause=agreed is None)
         with call.running_in_adapter():
             return _note(call, handler(request))
 
     async def awrap_tool_call(self, request: ToolCallRequest, handler: Any) -> Any:
         call = self._call(request, "coroutine", "func")
-        if refusal := await call.abegin():
-            return _refuse(request, refusal)
+        agreed = _earlier_answer(request)
+        if refusal := await call.abegin(rejected=agreed is False):
+            return _refuse(request, refusal, may_pause=agreed is None)
         with call.running_in_adapter():
             return _note(call, await handler(request))
 
@@ -51,10 +57,30 @@ class Govern(AgentMiddleware[Any, Any]):
         return Call(request.tool_call["name"], request.tool_call["args"], function, self.declarations)
 
 
-def _refuse(request: ToolCallRequest, refusal: Denied) -> ToolMessage:
-    if isinstance(refusal, ApprovalRequired):
-        # A resumed graph asks the guard again. It gets past this line only if nobody has signed, so the answer is ignored.
-        interrupt({"approval": refusal.approval, "reason": refusal.reason, "tool_call": request.tool_call})
+def _answers(request: ToolCallRequest) -> list[Any]:
+    """Returns the answers to the pauses of this task, which LangGraph keeps in its checkpoint."""
+    scratchpad = request.runtime.config.get("configurable", {}).get(CONFIG_KEY_SCRATCHPAD)
+    return scratchpad.resume if scratchpad else []
+
+
+def _earlier_answer(request: ToolCallRequest) -> bool | None:
+    """Returns whether the application agreed to the call, or None if bizra has not paused it.
+
+    A resumed task starts again, and the guard allows a signed call. So the task finds out that it has paused by a note among
+    its answers. The note also tells this answer from those to the tool's own questions.
+    """
+    for note in _answers(request):
+        if isinstance(note, dict) and "bizra" in note and note["bizra"]["tool_call"]["id"] == request.tool_call["id"]:
+            interrupt(note["bizra"])  # returns the note, and saves it
+            return interrupt(note["bizra"]) in _YES
+    return None
+
+
+def _refuse(request: ToolCallRequest, refusal: Denied, may_pause: bool) -> ToolMessage:
+    if isinstance(refusal, ApprovalRequired) and may_pause:
+        question = {"approval": refusal.approval, "reason": refusal.reason, "tool_call": request.tool_call}
+        _answers(request).append({"bizra": question})
+        _earlier_answer(request)  # there is none yet, so the graph pauses
     return ToolMessage(refusal.reason, name=request.tool_call["name"], tool_call_id=request.tool_call["id"], status="error")
 
 

@@ -53,15 +53,22 @@ def _governed(tool: FunctionTool, declarations: Declarations | None) -> Function
     raising = set_function_tool_failure_error_function(copy.copy(tool), None)  # the original turns a failure into text
     decided: dict[tuple[str, str, str], Call] = {}  # lives for one turn, as this copy of the tool does
 
-    async def judge(arguments: dict[str, Any]) -> Call:
+    async def judge(arguments: dict[str, Any], rejected: bool = False) -> Call:
         call = Call(tool.qualified_name, arguments, getattr(tool, "__wrapped__", None), declarations)
-        await call.abegin()
+        await call.abegin(rejected=rejected)
         return call
 
     async def needs_approval(context: RunContextWrapper[Any], arguments: dict[str, Any], call_id: str) -> bool:
         text = json.dumps(arguments)
         if (await evaluate_function_tool_approval(tool, context, text, call_id)).outcome != "invoke":
             return True  # the application's own question comes first
+
+        # The SDK tells no tool of a rejection. A repeat must not run with the signature of the rejected call.
+        answers = context._approvals.values()
+        has_rejection = any(answer.rejected or answer.default_decision is False for answer in answers)
+        if has_rejection and not any(call_id in answer.approved for answer in answers):
+            await judge(arguments, rejected=True)
+
         call = await judge(arguments)
         if isinstance(call.refusal, ApprovalRequired):
             _approvals[call_id] = call.refusal.approval

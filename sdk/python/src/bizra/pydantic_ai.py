@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from typing import Any
 
-from pydantic_ai import RunContext, exceptions
+from pydantic_ai import RunContext, ToolReturnPart, exceptions
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
@@ -41,6 +41,8 @@ class _Toolset(WrapperToolset[Any]):
             source = source.source_tool
         schema = getattr(getattr(source, "call_func", None), "__self__", None)
         call = Call(name, tool_args, getattr(schema, "function", None), self.declarations)
+        if not ctx.tool_call_approved and _was_rejected(name, ctx):
+            await call.abegin(rejected=True)  # a repeat must not run with the signature of the rejected call
         refusal = await call.abegin()
         if isinstance(refusal, ApprovalRequired) and not ctx.tool_call_approved:
             raise exceptions.ApprovalRequired({"approval": refusal.approval, "reason": refusal.reason})
@@ -49,3 +51,9 @@ class _Toolset(WrapperToolset[Any]):
         with call.running_in_adapter():
             call.output = await super().call_tool(name, tool_args, ctx, tool)
         return call.output
+
+
+def _was_rejected(tool: str, ctx: RunContext[Any]) -> bool:
+    """Reports whether the application has rejected a call of the tool. The framework tells no toolset when that happens."""
+    results = (part for message in ctx.messages for part in message.parts if isinstance(part, ToolReturnPart))
+    return any(result.tool_name == tool and result.outcome == "denied" for result in results)
