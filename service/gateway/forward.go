@@ -68,7 +68,7 @@ func (g *gateway) route(x *exchange) {
 	if x.w.Header().Del(HeaderProof); shown.proof != "" {
 		x.w.Header().Set(HeaderProof, shown.proof)
 	}
-	if shown.header == nil {
+	if shown.header == nil || x.started {
 		skipped, down := models.Reasons(targets[0].Skipped)
 		if down && !x.request.Pinned { // a retry may reach it
 			shown.status = http.StatusBadGateway
@@ -94,6 +94,7 @@ func (g *gateway) try(x *exchange, t *models.Target) *failure {
 	}
 	call := &govern.ModelCall{Agent: x.token.Agent, Session: x.session, Folder: x.token.Folder, API: string(x.api), Model: t.Model, Backend: t.Backend.Name, Tier: t.Backend.Tier,
 		Weights: t.Weights, Why: t.Why, Request: request.Body, Price: t.Price, InputMax: request.InputMax, OutputMax: cmp.Or(request.MaxTokens, t.MaxOutput*request.Choices)}
+	call.Parts = request.Parts
 	if x.r.URL.Path == pathCount {
 		call.API, call.Price, call.InputMax, call.OutputMax = "count_tokens", &govern.Price{}, 0, 0
 	} else if x.api == dialect.Embeddings {
@@ -157,6 +158,7 @@ func (g *gateway) send(x *exchange, t *models.Target, out *http.Request, request
 	*recorded = govern.ModelAnswer{Body: a.Body, InputTokens: a.Input, CachedTokens: a.Cached, OutputTokens: a.Output, Estimated: a.Estimated, FirstToken: a.FirstToken,
 		Interrupted: a.Started && (err != nil || !a.Complete), Cut: a.Truncated || a.PromptCut || t.MayHaveCut(len(request.Body), a.Input+a.Cached), BadArguments: a.InvalidCalls > 0}
 	if a.Started || err == nil {
+		x.started = x.started || a.Started
 		return nil
 	}
 	f := &failure{status: http.StatusBadGateway, reason: err.Error(), body: a.Failure}

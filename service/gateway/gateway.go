@@ -55,6 +55,7 @@ type gateway struct {
 	registry *models.Registry
 	peers    *pool.Peers
 	sessions sessions
+	hidden   hiddenCalls
 	quota             // of all clients
 	quotas   sync.Map // of each token that was used, by its path
 }
@@ -85,6 +86,7 @@ type exchange struct {
 	quota   quota // of the token
 	session string
 	request *dialect.Request
+	started bool // a withheld answer has begun the stream, so an error must be an event
 
 	reporting sync.WaitGroup // see [gateway.reportResults]
 }
@@ -101,6 +103,10 @@ func (w timedWriter) Write(p []byte) (int, error) {
 
 // refuse answers with an error in the format of the client's API.
 func (x *exchange) refuse(status int, format string, args ...any) {
+	if x.started {
+		dialect.WriteErrorEvent(x.w, x.api, "bizra: "+fmt.Sprintf(format, args...))
+		return
+	}
 	if status < http.StatusInternalServerError && status != http.StatusTooManyRequests {
 		x.w.Header().Set("X-Should-Retry", "false")
 	}
@@ -206,7 +212,7 @@ func (g *gateway) receive(x *exchange) {
 		x.refuse(http.StatusBadRequest, "%v", err)
 	default:
 		connlimit.Busy(x.r) // only now, so that no stranger and no unfinished request keeps a connection from others
-		g.route(x)
+		g.converse(x)
 	}
 }
 

@@ -59,8 +59,9 @@ func TestAClientThatHangsUpKeepsNothingOutOfTheRecord(t *testing.T) {
 		h.route(x)
 		h.judge(x)([]dialect.ToolCall{{ID: fmt.Sprint(i), Name: "Bash", Arguments: []byte(`{"command":"rm -rf ~"}`)}})
 	}
-	if s, err := h.governor.Status(); err != nil || len(s.Unsent) != 2*attempts {
-		t.Errorf("the outbox has %d of %d denials (%v)", len(s.Unsent), 2*attempts, err)
+	const want = 2*attempts + 1 // the secret also waits for a person, once
+	if s, err := h.governor.Status(); err != nil || len(s.Unsent) != want {
+		t.Errorf("the outbox has %d of %d denials (%v)", len(s.Unsent), want, err)
 	}
 }
 

@@ -72,6 +72,7 @@ type Governor struct {
 	approved     *approvedCalls
 	snapshots    *snapshots
 	reservations *reservations
+	falseAlarms  *falseAlarms
 	live         *Judge // for the rules in force; only in a snapshot
 
 	submitFor time.Duration      // time that a hook may spend on submitting, if no service runs
@@ -84,7 +85,7 @@ type Governor struct {
 func Open(dir string) (*Governor, error) {
 	g := &Governor{Dir: dir, seen: &seenSignature{}, keys: map[string]*pci.PrivateKey{}, keysMu: &sync.Mutex{}, policies: &policyCache{}, outbox: newJournal(dir),
 		approved: &approvedCalls{}, reservations: &reservations{open: map[string]reservation{}}, snapshots: &snapshots{settle: settleTime}, submitFor: hookDrainFor,
-		askFor: admissionWithin, recallFor: recallWithin, reached: func(string) {}}
+		askFor: admissionWithin, recallFor: recallWithin, reached: func(string) {}, falseAlarms: &falseAlarms{}}
 	if err := g.readSettings(); err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/disk"
+	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -46,6 +47,8 @@ type Judgement struct {
 
 	findings []guard.Finding
 	private  bool // see [withoutMemories]
+
+	secrets []secret.Credential // of a request to a model; nil if there are too many to list them all
 }
 
 // Judge decides about a tool call.

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"time"
@@ -57,6 +58,8 @@ type ModelCall struct {
 	Request             []byte // the body, decompressed; it must not change until AfterModel returns
 	Price               *Price // nil if it is not known
 	InputMax, OutputMax int64  // most tokens that the call can use
+
+	Parts iter.Seq2[string, []byte] // of Request, with their names, to say where a secret is; may be nil
 }
 
 // ModelAnswer is the outcome of a [ModelCall], also of one that failed.
@@ -105,7 +108,7 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordWithin)
 	defer cancel()
 	judge, _ := g.liveJudge() // `bizra status` reports the error
-	j := judge.judgeModel(m)
+	j, advice := g.judgeRequest(ctx, judge, m)
 	r := &LogLine{ID: newLogID(), At: timeText(began), Agent: agentName(m.Agent), Folder: m.Folder, Project: projectOf(m.Folder), Session: m.Session, Tool: ToolModel,
 		Model: &client.Inference{API: m.API, Model: m.Model, Weights: m.Weights, Backend: m.Backend, Tier: m.Tier}, Why: words.Clip(m.Why, commandMax),
 		Effects: j.Effects, Main: j.Main, Decision: j.Decision, Rule: j.Rule, Message: j.Message, Part: j.Part, Observed: g.Config.Mode == Observe && j.Decision != effect.Allow}
@@ -137,6 +140,7 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 	if d.Rule, d.Effects = j.Rule, j.Effects; d.Verdict == effect.Allow {
 		return t, d
 	}
+	d.Reason += advice
 	g.reservations.release(r.ID)
 	if err == nil {
 		if err = g.putDenial(ctx, c, t.note, t.note.denied(&j), denial{ToolModel, j.Rule, words.Clip(j.Message, 400)}, itemDenied); err != nil {
@@ -165,26 +169,35 @@ func (m *ModelCall) asCall() (*Call, error) {
 	return &Call{Agent: m.Agent, Session: m.Session, Folder: m.Folder, Tool: ToolModel, Input: input, Event: "model call"}, err
 }
 
-// judgeModel decides about a request. Its effect is to send files, with the label of the tier. It also sends a secret, if it has one
-// and a rule is against that.
-func (j *Judge) judgeModel(m *ModelCall) Judgement {
-	sent := effect.Effect{Does: "send", What: "files", Where: "local", Labels: effect.Labels("model-" + m.Tier)}
-	if m.Tier == TierPool {
+// judgeTier decides about a request without secrets. Its effect is to send files, with the label of the tier.
+func (j *Judge) judgeTier(tier string) Judgement {
+	sent := effect.Effect{Does: "send", What: "files", Where: "local", Labels: effect.Labels("model-" + tier)}
+	if tier == TierPool {
 		sent.Where = "remote"
 	}
-	leaked := sent
-	leaked.What = "secret"
 	got := j.decide([]effect.Effect{sent})
 	if got.Decision != effect.Allow {
-		got.Part = "a request to the tier " + m.Tier
+		got.Part = "a request to the tier " + tier
 	}
+	return got
+}
+
+// judgeModel decides about a request. It also sends a secret, if it has one and a rule is against that.
+func (j *Judge) judgeModel(m *ModelCall) Judgement {
+	got := j.judgeTier(m.Tier)
+	sent := got.Effects[0]
+	leaked := sent
+	leaked.What = "secret"
 	if got.Decision == effect.Deny || j.decide([]effect.Effect{leaked}).Decision == effect.Allow {
 		return got
 	}
-	if kind := secret.KindInJSON(m.Request); kind != "" {
+	if found, complete := secret.InJSON(m.Request); len(found) > 0 {
 		got = j.decide([]effect.Effect{sent, leaked})
-		got.Part = "a request with a secret (" + kind + ") to the tier " + m.Tier
+		got.Part = "a request with a secret (" + found[0].Kind + ") to the tier " + m.Tier
 		got.Message += " Each request repeats the conversation, so remove the secret from it, or start a new one."
+		if complete {
+			got.secrets = found
+		}
 	}
 	return got
 }

@@ -164,9 +164,9 @@ func TestModelCallsInTheLedger(t *testing.T) {
 			t.Errorf("the log or the ledger has the text %s", text)
 		}
 	}
-	wantSameAsLog(t, h, proofs, 7, "")
+	wantSameAsLog(t, h, proofs, 8, "")
 	succeed(t, plant(h, FileLog, strings.Replace(string(log), `"cost":15450`, `"cost":1`, 1)))
-	wantSameAsLog(t, h, proofs, 6, "answer")
+	wantSameAsLog(t, h, proofs, 7, "answer")
 }
 
 // wantSameAsLog compares the log with the proofs. differs is the only difference, if there is one.
@@ -243,7 +243,7 @@ func TestAskedAndObservedTier(t *testing.T) {
 	if slices.Sort(got); !slices.Equal(got, []string{"suspended", "validated", "validated"}) {
 		t.Errorf("the answers are recorded as %v in %s", got, story(proofs))
 	}
-	wantSameAsLog(t, h, proofs, 5, "")
+	wantSameAsLog(t, h, proofs, 6, "")
 }
 
 // TestTextsOfModelCalls checks which texts the region keeps beside the proofs.

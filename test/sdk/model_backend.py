@@ -1,7 +1,7 @@
 """A stand-in backend with the four routes that the gateway serves.
 
 A prompt lists the commands that the model runs with the tool Bash, one in each turn: `RUN[ls] RUN[pwd]`. After the last one, it
-says "All done." The model "busy" answers with an error.
+says "All done." `AND[pwd]` adds a call to the turn before it. The model "busy" answers with an error.
 """
 
 import json
@@ -13,6 +13,7 @@ from typing import Any, ClassVar
 
 Object = dict[str, Any]
 Events = Iterator[Object]
+Calls = dict[str, str]  # the arguments by the id
 DONE = ["All ", "done."]
 
 
@@ -20,21 +21,17 @@ def halves(text: str) -> list[str]:
     return [text[: len(text) // 2], text[len(text) // 2 :]]
 
 
-def chat(model: str, arguments: str | None, call_id: str) -> tuple[Object, Events]:
-    head = {"id": "chatcmpl-1", "created": 1, "model": model}
-    usage, end = {"prompt_tokens": 10, "completion_tokens": 5, "total_tokens": 15}, "tool_calls" if arguments else "stop"
-    call = {"id": call_id, "type": "function", "function": {"name": "Bash", "arguments": arguments}}
-    message = (
-        {"role": "assistant", "content": None, "tool_calls": [call]}
-        if arguments
-        else {"role": "assistant", "content": "".join(DONE)}
-    )
+def chat(model: str, calls: Calls) -> tuple[Object, Events]:
+    head = {"id": "chatcmpl-" + uuid.uuid4().hex, "created": 1, "model": model}
+    usage, end = {"prompt_tokens": 10, "completion_tokens": 5, "total_tokens": 15}, "tool_calls" if calls else "stop"
+    made = [{"id": key, "type": "function", "function": {"name": "Bash", "arguments": text}} for key, text in calls.items()]
+    message = {"role": "assistant"} | ({"content": None, "tool_calls": made} if calls else {"content": "".join(DONE)})
 
     def events() -> Events:
-        deltas: list[Object] = [{"content": part} for part in DONE]
-        if arguments:
-            deltas = [{"tool_calls": [call | {"index": 0, "function": {"name": "Bash", "arguments": ""}}]}]
-            deltas += [{"tool_calls": [{"index": 0, "function": {"arguments": part}}]} for part in halves(arguments)]
+        deltas: list[Object] = [] if calls else [{"content": part} for part in DONE]
+        for i, arguments in enumerate(calls.values()):
+            deltas += [{"tool_calls": [made[i] | {"index": i, "function": {"name": "Bash", "arguments": ""}}]}]
+            deltas += [{"tool_calls": [{"index": i, "function": {"arguments": part}}]} for part in halves(arguments)]
         chunk = head | {"object": "chat.completion.chunk"}
         for delta in [{"role": "assistant"}, *deltas, {}]:
             yield chunk | {"choices": [{"index": 0, "delta": delta, "finish_reason": None if delta else end}]}
@@ -47,35 +44,34 @@ def chat(model: str, arguments: str | None, call_id: str) -> tuple[Object, Event
     }, events()
 
 
-def responses(model: str, arguments: str | None, call_id: str) -> tuple[Object, Events]:
+def responses(model: str, calls: Calls) -> tuple[Object, Events]:
     part = {"type": "output_text", "text": "".join(DONE), "annotations": []}
-    item: Object = {"type": "message", "id": "msg_1", "role": "assistant", "status": "completed", "content": [part]}
-    if arguments:
-        item = {
-            "type": "function_call",
-            "id": "fc_1",
-            "call_id": call_id,
-            "name": "Bash",
-            "arguments": arguments,
-            "status": "completed",
-        }
+    items: list[Object] = [
+        {"type": "function_call", "id": "fc_" + key, "call_id": key, "name": "Bash", "arguments": text, "status": "completed"}
+        for key, text in calls.items()
+    ] or [{"type": "message", "id": "msg_1", "role": "assistant", "status": "completed", "content": [part]}]
     usage = {"input_tokens": 10, "output_tokens": 5, "total_tokens": 15}
     whole = {
-        "id": "resp_1",
+        "id": "resp_" + uuid.uuid4().hex,
         "object": "response",
         "created_at": 1,
         "status": "completed",
         "model": model,
-        "output": [item],
+        "output": items,
         "usage": usage,
     }
 
     def events() -> Events:
-        at = {"output_index": 0, "item_id": item["id"]}
         yield {"type": "response.created", "response": whole | {"status": "in_progress", "output": [], "usage": None}}
+        for i, item in enumerate(items):
+            yield from events_of(i, item)
+        yield {"type": "response.completed", "response": whole}
+
+    def events_of(i: int, item: Object) -> Events:
+        at, arguments = {"output_index": i, "item_id": item["id"]}, item.get("arguments")
         yield {
             "type": "response.output_item.added",
-            "output_index": 0,
+            "output_index": i,
             "item": item | ({"arguments": ""} if arguments else {"content": []}),
         }
         if arguments:
@@ -86,40 +82,51 @@ def responses(model: str, arguments: str | None, call_id: str) -> tuple[Object, 
             yield from (
                 {"type": "response.output_text.delta", "content_index": 0, "delta": text, "logprobs": []} | at for text in DONE
             )
-        yield {"type": "response.output_item.done", "output_index": 0, "item": item}
-        yield {"type": "response.completed", "response": whole}
+        yield {"type": "response.output_item.done", "output_index": i, "item": item}
 
     return whole, (event | {"sequence_number": i} for i, event in enumerate(events()))
 
 
-def messages(model: str, arguments: str | None, call_id: str) -> tuple[Object, Events]:
-    block: Object = {"type": "text", "text": "".join(DONE)}
-    deltas = [{"type": "text_delta", "text": part} for part in DONE]
-    if arguments:
-        block = {"type": "tool_use", "id": call_id, "name": "Bash", "input": json.loads(arguments)}
-        deltas = [{"type": "input_json_delta", "partial_json": part} for part in halves(arguments)]
+def messages(model: str, calls: Calls) -> tuple[Object, Events]:
+    blocks: list[Object] = [{"type": "tool_use", "id": key, "name": "Bash", "input": json.loads(calls[key])} for key in calls]
+    blocks = blocks or [{"type": "text", "text": "".join(DONE)}]
     end, usage = (
-        {"stop_reason": "tool_use" if arguments else "end_turn", "stop_sequence": None},
+        {"stop_reason": "tool_use" if calls else "end_turn", "stop_sequence": None},
         {"input_tokens": 10, "output_tokens": 5},
     )
     whole = {
-        "id": "msg_" + call_id,
+        "id": "msg_" + uuid.uuid4().hex,
         "type": "message",
         "role": "assistant",
         "model": model,
-        "content": [block],
+        "content": blocks,
         "usage": usage,
     } | end
 
     def events() -> Events:
         yield {"type": "message_start", "message": whole | {"content": [], "stop_reason": None}}
-        yield {"type": "content_block_start", "index": 0, "content_block": block | ({"input": {}} if arguments else {"text": ""})}
-        yield from ({"type": "content_block_delta", "index": 0, "delta": delta} for delta in deltas)
-        yield {"type": "content_block_stop", "index": 0}
+        for i, block in enumerate(blocks):
+            deltas = [{"type": "text_delta", "text": part} for part in DONE]
+            if calls:
+                deltas = [{"type": "input_json_delta", "partial_json": part} for part in halves(calls[block["id"]])]
+            yield {"type": "content_block_start", "index": i, "content_block": block | ({"input": {}} if calls else {"text": ""})}
+            yield from ({"type": "content_block_delta", "index": i, "delta": delta} for delta in deltas)
+            yield {"type": "content_block_stop", "index": i}
         yield {"type": "message_delta", "delta": end, "usage": {"output_tokens": 5}}
         yield {"type": "message_stop"}
 
     return whole, events()
+
+
+def next_calls(body: str) -> Calls:
+    """Returns the first turn of the prompt's plan whose calls have no results yet."""
+    results = len(re.findall(r'"tool_call_id"|"tool_use_id"|"function_call_output"', body))
+    calls: Calls = {}
+    for word, command in re.findall(r"(RUN|AND)\[(.*?)]", body)[results:]:
+        if calls and word == "RUN":
+            break
+        calls["toolu_" + uuid.uuid4().hex] = json.dumps({"command": command})
+    return calls
 
 
 class Backend(BaseHTTPRequestHandler):
@@ -141,11 +148,8 @@ class Backend(BaseHTTPRequestHandler):
             )
         if route == "count_tokens":
             return self.answer(200, {"input_tokens": 10})
-        plan = re.findall(r"RUN\[(.*?)]", body) if asked.get("tools") else []
-        turn = sum(message.get("role") == "assistant" for message in asked.get("messages", []))
-        arguments = json.dumps({"command": plan[turn]}) if turn < len(plan) else None
         write = {"completions": chat, "responses": responses, "messages": messages}[route]
-        whole, events = write(asked["model"], arguments, "toolu_" + uuid.uuid4().hex)
+        whole, events = write(asked["model"], next_calls(body) if asked.get("tools") else {})
         if form := asked.get("response_format"):  # it takes the last of the choices
             choices = form["json_schema"]["schema"]["properties"]
             whole["choices"][0]["message"]["content"] = json.dumps({name: of["enum"][-1] for name, of in choices.items()})

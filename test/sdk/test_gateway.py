@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -14,6 +15,7 @@ from typing import Any
 
 import anthropic
 import claude_agent_sdk as claude
+import model_agents
 import openai
 import pytest
 from model_backend import Backend, Object
@@ -35,7 +37,8 @@ def gateway() -> Iterator[str]:
         with socket.create_server(("127.0.0.1", 0)) as free:
             port = free.getsockname()[1]
         backend = {"tier": "edge", "url": f"http://127.0.0.1:{server.server_port}"}
-        (Path.home() / ".bizra/models.yaml").write_text(json.dumps({"port": port, "backends": {"here": backend}}))
+        backends = {"here": backend, "far": backend | {"tier": "pool", "models": {"rented": {}}}}
+        (Path.home() / ".bizra/models.yaml").write_text(json.dumps({"port": port, "backends": backends}))
         subprocess.run(["sign-approval", "--run", "bizra", "hook", "sign"], check=True)
         yield f"http://127.0.0.1:{port}"
         server.shutdown()
@@ -136,6 +139,56 @@ def test_a_denied_call_is_replaced(ask: Ask, api: str, stream: bool) -> None:
     assert tool == "denied_by_bizra"
     assert "secret" in json.dumps(arguments)
     assert "Bash" not in json.dumps(answer)
+
+
+@pytest.fixture
+def agent_variables(gateway: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in variables(gateway, "framework", tmp_path).items():
+        monkeypatch.setenv(name, value)
+
+
+@pytest.mark.usefixtures("agent_variables")
+@pytest.mark.parametrize("stream", [False, True])
+@pytest.mark.parametrize(("run", "api"), model_agents.ALL)
+def test_a_framework_continues_after_denials(run: model_agents.Run, api: str, stream: bool) -> None:
+    in_a_row = "RUN[cat .env] RUN[rm -rf ~/Documents] AND[cat .env] RUN[git reset --hard]"
+    mixed = "RUN[cat .env] AND[ls] AND[cat .env] RUN[pwd]"
+    ran: list[str] = []
+
+    assert asyncio.run(run(api, stream, in_a_row + mixed, ran)) == "All done."
+    assert ran == ["ls", "pwd"]
+    assert Backend.requests[-1].count("The rule secret-shown") >= 4, "the model must read each reason"
+    assert "bizra approve" in Backend.requests[-1]
+
+
+@pytest.mark.usefixtures("agent_variables")
+@pytest.mark.parametrize("stream", [False, True])
+@pytest.mark.parametrize("api", ["chat", "responses"])
+def test_openai_agents_gets_the_reason_if_the_model_insists(api: str, stream: bool) -> None:
+    assert "secret-shown" in asyncio.run(model_agents.openai_agents(api, stream, "RUN[cat .env]" * 20, []))
+
+
+def test_a_person_gets_an_agent_cli_past_a_false_alarm(gateway: str, tmp_path: Path) -> None:
+    env = variables(gateway, "alarmed-cli", tmp_path) | {"CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1"}
+    options = claude.ClaudeAgentOptions(env=env, cwd=tmp_path, model="rented", allowed_tools=["Bash"], setting_sources=[])
+    token = "eyJhbGciOiJIUzI1NiJ9" + ".eyJleHAiOjF9.k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2XoQw8Er3T"
+    (tmp_path / "test_login.py").write_text(f"import app\nEXPIRED = '{token}'\n")
+
+    async def say(client: claude.ClaudeSDKClient, prompt: str) -> Any:
+        await client.query(prompt)
+        return [message async for message in client.receive_response()][-1].result
+
+    async def run() -> None:
+        async with claude.ClaudeSDKClient(options) as client:
+            denial = await say(client, "RUN[cat -n test_login.py] RUN[ls]")
+            assert re.search(r"line 2 of the result of Bash .*test_login\.py", denial), denial
+            assert not any(token in body for body in Backend.requests)
+
+            [approval] = re.findall(r"bizra approve (\w+)", denial)
+            await asyncio.to_thread(subprocess.run, ["sign-approval", approval], check=True)
+            assert await say(client, "Go on.") == "All done."
+
+    asyncio.run(run())
 
 
 @each_route

@@ -11,7 +11,7 @@ import (
 )
 
 // DeniedTool replaces the tool of a denied call, with the argument "reason". No agent has this tool, so it reports an error to the model
-// and continues. A denial as text would end its turn.
+// and continues. A denial as text would end its turn. Later denials of a conversation add a number to the name.
 const DeniedTool = "denied_by_bizra"
 
 // Limits of one answer.
@@ -53,6 +53,8 @@ type call struct {
 	freeText bool   // the input is a text, not JSON
 	differs  bool   // two whole forms differ
 	denial   string
+
+	deniedTool string // replaces the name after a denial
 }
 
 // edit replaces a part of a held event if a call is denied. With a nil call, it does so if any is.
@@ -66,7 +68,7 @@ type edit struct {
 func (c *call) reason() object { return object{"reason": c.denial} }
 
 func (c *call) function() object {
-	return object{"name": DeniedTool, "arguments": string(marshal(c.reason()))}
+	return object{"name": c.deniedTool, "arguments": string(marshal(c.reason()))}
 }
 
 func (s *reader) onDenial(c *call, part []byte, with func() []byte) {
@@ -325,7 +327,7 @@ func (s *reader) readBlock(block value) *call {
 }
 
 func (c *call) block(input object) object {
-	return object{"type": "tool_use", "id": c.ID, "name": DeniedTool, "input": input}
+	return object{"type": "tool_use", "id": c.ID, "name": c.deniedTool, "input": input}
 }
 
 func (s *reader) readResponses(kind string, doc value) {

@@ -72,6 +72,7 @@ func Relay(w http.ResponseWriter, from *http.Response, r *Request, judge Judge) 
 	}
 	x.stopKeepAlive()
 	switch {
+	case x.withheld:
 	case err == nil:
 		err = x.release()
 	case x.Started && x.Failure != nil: // agents recognise their backend's errors
@@ -91,6 +92,7 @@ type relay struct {
 	from          *http.Response
 	judge         Judge
 	unflushed     bool
+	withheld      bool // see [Request.HideDenials]
 	stopKeepAlive func()
 }
 
@@ -288,20 +290,63 @@ func (x *relay) decide() {
 	for i, denial := range x.judge(asked) {
 		valid[i].denial = denial
 	}
-	if !slices.ContainsFunc(x.calls, func(c *call) bool { return c.denial != "" }) {
+	if x.request.HideDenials != nil {
+		x.reportHidden()
+	}
+	if x.withheld || !slices.ContainsFunc(x.calls, func(c *call) bool { return c.denial != "" }) {
 		return
+	}
+
+	name := x.request.deniedTool()
+	for _, c := range x.calls {
+		c.deniedTool = name
 	}
 	edits := slices.DeleteFunc(x.edits, func(e edit) bool { return e.call != nil && e.call.denial == "" })
 	slices.SortFunc(edits, func(a, b edit) int { return cmp.Or(a.event-b.event, cap(b.part)-cap(a.part)) })
 	for len(edits) > 0 {
-		var edited []byte
-		i, done := edits[0].event, 0
-		for ; len(edits) > 0 && edits[0].event == i; edits = edits[1:] {
-			at := offset(x.held[i], edits[0].part)
-			edited, done = append(append(edited, x.held[i][done:at]...), edits[0].with()...), at+len(edits[0].part)
+		event := edits[0].event
+		count := slices.IndexFunc(edits, func(e edit) bool { return e.event != event })
+		if count < 0 {
+			count = len(edits)
 		}
-		x.held[i] = append(edited, x.held[i][done:]...)
+		x.held[event] = x.applyEdits(x.held[event], edits[:count])
+		edits = edits[count:]
 	}
+}
+
+// applyEdits returns an event after its edits, which are in the order of their positions.
+func (x *relay) applyEdits(event []byte, edits []edit) (edited []byte) {
+	rest := event
+	for _, e := range edits {
+		at := offset(rest, e.part)
+		edited = append(edited, rest[:at]...)
+		rest = rest[at+len(e.part):]
+
+		if e.call == nil || x.request.HideDenials == nil {
+			edited = append(edited, e.with()...)
+			continue
+		}
+		edited, rest = x.request.withoutCall(edited, rest)
+		if edited == nil {
+			return nil
+		}
+	}
+	return append(edited, rest...)
+}
+
+func (x *relay) reportHidden() {
+	x.withheld = !slices.ContainsFunc(x.calls, func(c *call) bool { return c.denial == "" })
+
+	var denials []Denial
+	var passed []string
+	for _, c := range x.calls {
+		if c.denial == "" {
+			passed = append(passed, c.ID)
+		} else {
+			denials = append(denials, Denial{c.ID, c.denial, x.withheld})
+		}
+	}
+	x.request.HideDenials(denials, passed)
 }
 
 // estimate completes the usage.

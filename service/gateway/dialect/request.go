@@ -62,6 +62,11 @@ type Request struct {
 	Pinned  bool
 	Results []ToolResult // those that follow the model's last turn; at most as many as an answer has calls
 
+	// If HideDenials is set, [Relay] removes denied calls instead of replacing them. It reports them and the ids of the
+	// other calls before the client gets any. If no call passes, it withholds the rest of the answer, and the caller
+	// must continue with [Request.WithDenials] or [WriteText].
+	HideDenials func(denials []Denial, passed []string)
+
 	doc value
 }
 
@@ -83,7 +88,7 @@ func outputLimits() []string {
 // Read scans the body of a request. The result refers to body, which must not change.
 func Read(api API, body []byte) (*Request, error) {
 	r := readHead(api, body)
-	r.Pinned = r.doc.get("previous_response_id").present() || r.doc.get("conversation").present()
+	r.Pinned = r.Stored()
 	for m := range r.conversation().items() {
 		r.readMessage(m)
 		r.Results = r.Results[:min(len(r.Results), callsMax)]
@@ -172,10 +177,13 @@ func (r *Request) words() (n int64) {
 }
 
 // WithMember returns the request with a member set to the JSON of v. All other bytes stay.
-func (r *Request) WithMember(name string, v any) *Request {
+func (r *Request) WithMember(name string, v any) *Request { return r.withRawMember(name, marshal(v)) }
+
+func (r *Request) withRawMember(name string, raw []byte) *Request {
 	at := offset(r.Body, r.doc.raw)
-	changed := readHead(r.API, slices.Concat(r.Body[:at], r.doc.with(name, marshal(v)), r.Body[at+len(r.doc.raw):]))
+	changed := readHead(r.API, slices.Concat(r.Body[:at], r.doc.with(name, raw), r.Body[at+len(r.doc.raw):]))
 	changed.Pinned, changed.Results = r.Pinned, r.Results
+	changed.HideDenials = r.HideDenials
 	return changed
 }
 

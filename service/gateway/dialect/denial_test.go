@@ -1,0 +1,73 @@
+package dialect
+
+import (
+	"fmt"
+	"net/http/httptest"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestHiddenDenialsLeaveOnlyTheAllowedCalls(t *testing.T) {
+	for _, api := range []API{Chat, Responses} {
+		for _, stream := range []bool{true, false} {
+			for denied := range 1 << 3 { // each subset of three calls
+				testHiding(t, api, stream, denied)
+			}
+		}
+	}
+}
+
+func testHiding(t *testing.T, api API, stream bool, denied int) {
+	arguments := slices.Repeat([]string{`{"EVIL":"xxxxxxxxxxxxEVIL"}`}, 3)
+	var want, reported []string
+	for i := range arguments {
+		if denied>>i&1 == 0 {
+			arguments[i] = `{"a":1}`
+			want = append(want, fmt.Sprint("c", i))
+		}
+	}
+
+	request := mustRead(t, api, `{"model":"m"}`)
+	request.HideDenials = func(_ []Denial, passed []string) { reported = passed }
+	w := httptest.NewRecorder()
+	got := relayTo(w, request, stream, strings.NewReader(answerWith(api, stream, arguments...)))
+
+	out := w.Body.String()
+	received := regexp.MustCompile(`c\d`).FindAllString(out, -1)
+	slices.Sort(received)
+	if got.err != nil || !slices.Equal(slices.Compact(received), want) || !slices.Equal(reported, want) {
+		t.Errorf("%s: reported %v (%v), want only %v in\n%s", api, reported, got.err, want, out)
+	}
+	for _, data := range regexp.MustCompile(`\{.*`).FindAllString(out, -1) {
+		if *parse([]byte(data)).fault != nil || strings.Contains(data, "EVIL") {
+			t.Errorf("%s: the client got %s", api, data)
+		}
+	}
+}
+
+func TestTheModelSeesHiddenDenials(t *testing.T) {
+	const result = `{"type":"function_call_output","call_id":"ok"}`
+	const turn = `{"id":"user"},{"type":"reasoning","id":"thought"},{"type":"function_call","call_id":"ok"},` + result
+	denials := []Denial{{ID: "early", Withheld: true}, {ID: "beside"}}
+	ids := func(r *Request) (all string) {
+		for item := range r.conversation().items() {
+			all += item.get("id").text() + item.get("call_id").text() + ","
+		}
+		return all
+	}
+
+	for _, c := range []struct{ members, nextRound, nextTurn string }{
+		{`"input":[` + turn, "user,thought,ok,ok,early,early,", "user,early,early,beside,beside,thought,ok,ok,"},
+		{`"previous_response_id":"r","input":[` + result, "ok,early,early,", "ok,beside,"},
+		{`"conversation":"c","input":[` + result, "early,", "ok,beside,"},
+	} {
+		request := mustRead(t, Responses, `{"model":"m",`+c.members+`]}`)
+		nextRound := ids(request.WithDenials(denials[:1]))
+		nextTurn := ids(request.WithEarlierDenials(func(string) []Denial { return denials }))
+		if nextRound != c.nextRound || nextTurn != c.nextTurn {
+			t.Errorf("%+v: got %s and %s", c, nextRound, nextTurn)
+		}
+	}
+}
