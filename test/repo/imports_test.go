@@ -25,7 +25,10 @@ type layer struct {
 
 const (
 	network = "net net/http/... "
-	servers = "github.com/hashicorp/... github.com/libp2p/... github.com/cockroachdb/... go.etcd.io/... "
+	servers = "github.com/hashicorp/raft/... github.com/hashicorp/raft-wal/... github.com/hashicorp/raft-boltdb/... " +
+		"github.com/hashicorp/go-hclog github.com/libp2p/... github.com/cockroachdb/... go.etcd.io/... "
+
+	gitleaks = "github.com/zricethezav/gitleaks/v8/config github.com/pelletier/go-toml/v2 "
 
 	// What bizra-judge may import, and what it must not link.
 	light = "service/... sdk/go/client sdk/go/shell sdk/wire guard/... fsm/budget fsm/constitution fsm/detached fsm/effect fsm/federation fsm/memory fsm/session pci " +
@@ -86,7 +89,7 @@ var layers = []layer{
 	{packages: "gossip/..."},
 	{packages: "p2p/...", never: "github.com/cockroachdb/...", why: "the network does not know how state is stored"},
 
-	{packages: "guard/...", only: "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4", never: network + "os/exec", tests: "service/hook service/govern",
+	{packages: "guard/...", only: gitleaks + "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4", never: network + "os/exec", tests: "service/hook service/govern",
 		why: "the guard looks only at this machine, and runs no program, because an agent may have changed its settings"},
 	{packages: "internal/... fsm/store/pebblestore"},
 	{packages: "fsm/certificate", only: "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/zeebo/blake3 golang.org/x/mod/sumdb/...",
