@@ -73,13 +73,7 @@ func git(s *shell.Shell, args []string, in string) string {
 		return unknown
 	}
 	r.verb, r.args = args[0], unshortened(args[1:])
-	r.ops = operands(r.args, "-m", "-F", "-b", "-B", "-o", "-s", "--source", "-X", "-S", "-G", "--message", "--file", "--author", "--date", "-n")
-	if r.verb == "push" {
-		r.ops = operands(r.args, "-o", "--push-option", "--repo", "--receive-pack", "--exec")
-	}
-	if r.verb == "clean" {
-		r.ops = operands(r.args, "-e", "--exclude")
-	}
+	r.ops = gitOperands(r.verb, r.args)
 	if alias, ok := r.Aliases["git "+r.verb]; ok {
 		delete(r.Aliases, "git "+r.verb)
 		if script, ok := strings.CutPrefix(alias, "!"); ok {
@@ -140,6 +134,18 @@ func git(s *shell.Shell, args []string, in string) string {
 		return r.reads(s, in)
 	}
 	return unknown
+}
+
+// gitOperands returns the arguments of a verb without its options and their values.
+func gitOperands(verb string, args []string) []string {
+	switch verb {
+	case "push":
+		return operands(args, "-o", "--push-option", "--repo", "--receive-pack", "--exec")
+	case "clean":
+		return operands(args, "-e", "--exclude")
+	}
+	return operands(args, "-m", "-F", "-b", "-B", "-o", "-s", "--source", "-X", "-S", "-G",
+		"--message", "--file", "--author", "--date", "-n")
 }
 
 // globalOptions reads the options before the verb and returns the remaining arguments.
