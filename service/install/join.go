@@ -95,7 +95,16 @@ func (h *installation) join(ctx context.Context, now *team.Team, address, name s
 	if agreed, err := h.User.AgreeToJoin("region "+next.Name(), rules.Rules, next.Parsed.Constitution.Rules); err != nil || !agreed {
 		return nil, err
 	}
-	save := func() error { return errors.Join(team.SaveVoters(h.Dir, voters), next.Save(h.Dir)) }
+	renamed := name != h.governor.Config.Name
+	save := func() error {
+		// The machine may have been here before, and a region accepts a key under one name only.
+		if renamed {
+			if err := team.MakeKey(h.Dir); err != nil {
+				return err
+			}
+		}
+		return errors.Join(team.SaveVoters(h.Dir, voters), next.Save(h.Dir))
+	}
 	unsent, err := h.move(ctx, from, next.KeyName(), name, save)
 	if err != nil {
 		return nil, err

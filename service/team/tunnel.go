@@ -132,7 +132,8 @@ func (b heldBody) Close() error {
 }
 
 // machineUnknown ends the message of a tunnel whose key the region refuses.
-const machineUnknown = "does not know this machine yet, or has revoked it: `bizra join` shows the command that an operator must run"
+const machineUnknown = "does not know this machine yet, or has revoked it: `bizra join` shows the command that an operator must run. " +
+	"A revoked machine first needs a new name: `bizra join --name NAME`"
 
 // IsMachineUnknown reports whether a request to the service failed because the region refuses this machine's key.
 func IsMachineUnknown(err error) bool {

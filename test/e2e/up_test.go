@@ -317,6 +317,10 @@ func TestJoinTeam(t *testing.T) {
 	other.must("agent", "revoke", "other", "--node", node.Ready.HTTP, "--operator-key", team.Operator)
 	other.event("PostToolUse", "c3", "go test ./...")
 	other.awaitHookAnswer("or has revoked it")
+
+	other.must("join", "--leave")
+	other.must(operate(other.must("join", node.Ready.Address, "--name", "third"))...)
+	other.awaitHookAnswer("{}")
 }
 
 // awaitHookAnswer asks about a harmless call, which never runs, until the hook's answer has a text.
