@@ -218,7 +218,8 @@ func (g *Governor) readRegistration(ctx context.Context, agentID string) (client
 // registrationProblem says why a registration does not admit an agent with a public key, and what to do.
 // It returns "" if the agent is admitted.
 func (g *Governor) registrationProblem(agentID, public string, registered client.Agent, policy *Policy) string {
-	register := fmt.Sprintf("an operator must run `bizra agent register --owner OWNER --agent %s=%s`", agentID, public)
+	register := "an operator must run `bizra agent register --node URL --operator-key FILE --owner OWNER --agent " +
+		agentID + "=" + public + "`"
 	replaceKey := "delete " + g.KeyPath(agentID)
 	if g.keys[agentID] != nil {
 		replaceKey = "make a new key with `bizra keygen`"

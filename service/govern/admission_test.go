@@ -244,7 +244,7 @@ func TestAnotherAgentCannotTakeASession(t *testing.T) {
 	for name, invited := range map[string]bool{"for itself": false, "and invites the victim": true} {
 		h := quietHome(t, n.URL)
 		c := h.Connect(client.Config{})
-		defer c.Close()
+		t.Cleanup(c.Close)
 
 		taken := h.sessionOf(&turn{CLI: "s1", Number: 1})
 		data := map[string]any{"session": taken}
@@ -260,7 +260,7 @@ func TestAnotherAgentCannotTakeASession(t *testing.T) {
 		flush(t, h)
 		session, err := c.Session(t.Context(), taken)
 		succeed(t, err)
-		if got := listed(t, h); got != "allowed allowed" || session.Last.State != "init" {
+		if got := listed(t, h); strings.Count(got, "allowed") != 2 || session.Last.State != "init" {
 			t.Errorf("eve opens the session %s: the region lists %q, and hers is %s; want both calls in another one",
 				name, got, session.Last.State)
 		}
@@ -386,5 +386,75 @@ func TestACallThatKillsItsCLIIsRecorded(t *testing.T) {
 	}
 	if notes := h.glob(dirPending, "*", "*.json"); len(notes) > 0 {
 		t.Errorf("the notes %v are left, want none", notes)
+	}
+}
+
+// TestEachAllowedCallHasARecord tries orders of events in which two calls look like one.
+func TestEachAllowedCallHasARecord(t *testing.T) {
+	n := region(t)
+	for _, test := range []struct {
+		name   string
+		id     string
+		events string // "+" asks about a command and "-" reports its result; a second word names another asker
+	}{
+		{"an id returns after each turn", "1", "+ls, end, +ls, end, +ls"},
+		{"an id returns after its result", "1", "+ls, -ls, +ls"},
+		{"an id returns after a long time", "1", "+ls, overdue, +ls"},
+		{"two agents have one id", "1", "+ls, +ls agent, -ls, -ls agent"},
+		{"two processes have one id", "1", "+ls, +ls process, -ls, -ls process"},
+		{"equal calls have no result", "", "+ls, +ls, +ls"},
+		{"equal calls run beside another", "", "+ls, +ls, +pwd, -ls, -ls"},
+		{"an equal call begins before the last is submitted", "", "+ls, -ls, +ls, flush"},
+	} {
+		h := quietHome(t, n.URL)
+		other := *h
+		other.owner = "another process"
+		other.snapshots = &snapshots{}
+
+		for event := range strings.SplitSeq(test.events+", end, flush", ", ") {
+			event, asker, _ := strings.Cut(event, " ")
+			c, through := listing(t), h
+			c.ID = test.id
+			c.Input, _ = ParseInput(fmt.Appendf(nil, `{"command":%q}`, event[1:]))
+			switch asker {
+			case "agent":
+				c.Agent = "other"
+			case "process":
+				through = &other
+			}
+
+			switch {
+			case event == "end":
+				succeed(t, h.End(t.Context(), Session{Agent: bot, ID: c.Session}))
+			case event == "flush":
+				flush(t, h)
+			case event == "overdue":
+				h.recordOverdue(t.Context(), time.Now().Add(2*overdueAfter))
+			case event[0] == '+':
+				through.Before(t.Context(), c)
+			default:
+				succeed(t, through.After(t.Context(), c, Result{}))
+			}
+		}
+
+		if got, want := listed(t, h), strings.Count(test.events, "+"); len(strings.Fields(got)) != want {
+			t.Errorf("%s: the region lists %q, want %d calls", test.name, got, want)
+		}
+	}
+}
+
+func TestARevokedAgentCannotFillTheOutbox(t *testing.T) {
+	n := region(t, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false })
+	h := quietHome(t, n.URL)
+	tryCall(t, h)
+	retryAfterPause(t, h)
+	succeed(t, h.outbox.look(func(b *backlog) { b.Items = OutboxItemsMax / 2 }))
+
+	for _, command := range []string{"ls", askedCommand, deniedCommand} {
+		c := listing(t)
+		c.Input, _ = ParseInput(fmt.Appendf(nil, `{"command":%q}`, command))
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != OutboxItemsMax/2 {
+			t.Errorf("%s gets %s, and %d records wait; want a denial that adds none", command, d.Verdict, waiting(t, h))
+		}
 	}
 }

@@ -17,8 +17,8 @@ import (
 //
 // A repeat of a call, with the same id and input, gets the same answer and is not recorded again. If the answer has changed, for example
 // because a person has approved the call, the repeat is a new attempt. A signed approval is used once for a call and its repeats. It covers
-// the repeats that reach the same Governor before the result does. A call that is asked about again after its result, and then has
-// another result, has run twice and is recorded twice.
+// the repeats that reach the same Governor before the result does. A call that is asked about again after it was recorded may run
+// again, and is recorded again.
 func (g *Governor) Before(ctx context.Context, c *Call) Decision {
 	began := time.Now()
 	if err := c.check(); err != nil {
@@ -67,7 +67,9 @@ func (g *Governor) before(ctx context.Context, c *Call, began time.Time) (d Deci
 	defer func() { d.Rule, d.Effects = j.Rule, j.Effects }()
 
 	// This comes before any approval is used, and before a repeat gets its earlier answer.
-	if refused := g.checkAdmitted(ctx, g.AgentID(c.Agent)); refused != nil && j.Decision != effect.Deny {
+	// A call that a rule denies is recorded as such, as long as the agent leaves room for the others.
+	refused := g.checkAdmitted(ctx, g.AgentID(c.Agent))
+	if refused != nil && (j.Decision != effect.Deny || g.RoomFor(c.Agent) != nil) {
 		g.withhold(ctx, c, r, g.newRunningCall(c, j, r, began), refused)
 		return Decision{
 			Verdict: effect.Deny,
@@ -133,7 +135,7 @@ func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgement, r *Log
 	key, said := g.repeatKey(c, c.Folder), string(d.Verdict)+d.Approval
 	last := earlier.find(key)
 	if spent := n.Session != ""; strings.TrimSuffix(last.said, unconfirmed) == said && !spent && c.mayRepeat() {
-		if known, err := g.repeats(c, n, r, d, last); known || err != nil {
+		if known, err := g.repeats(c, n, d, last); known || err != nil {
 			return d, err
 		}
 	}
@@ -141,7 +143,7 @@ func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgement, r *Log
 	if d.Verdict == effect.Deny {
 		log() // first, because the service adds the proofs as soon as the item is in the outbox
 		err = g.putDenial(ctx, c, n, n.denied(j), denial{c.Tool, j.Rule, words.Clip(j.Message, 400)}, itemDenied)
-	} else if err = g.admit(c, n); err == nil && n.Again == nil {
+	} else if err = g.admit(c, n); err == nil {
 		log()
 	}
 	if err == nil {
@@ -151,20 +153,23 @@ func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgement, r *Log
 }
 
 // repeats reports whether there is nothing to store for a call that got the same answer before.
-func (g *Governor) repeats(c *Call, n *runningCall, r *LogLine, d Decision, last answer) (bool, error) {
-	confirmed, note := !strings.HasSuffix(last.said, unconfirmed), notePrefix(c)+filepath.Base(last.record)
+func (g *Governor) repeats(c *Call, n *runningCall, d Decision, last answer) (bool, error) {
+	confirmed := !strings.HasSuffix(last.said, unconfirmed)
+	name := notePrefix(c) + filepath.Base(last.record)
 	switch {
 	case d.Verdict == effect.Deny && confirmed:
 		return true, nil
 	case d.Verdict == effect.Deny:
 		return g.denialStored(last.record)
 	case !confirmed: // nobody got that answer, so this attempt replaces it
-		return false, g.forgetPending(c.Session, note)
-	case missing(g.pendingPath(c.Session, note)): // the call is recorded, but this answer lets it run again
-		n.Again = r
-		return false, nil
+		return false, g.forgetPending(c.Session, name)
 	}
-	return true, nil
+
+	// If the earlier call is recorded already, this answer lets it run again. And if another agent or process has asked
+	// about it, there are two calls that happen to have one id.
+	var earlier runningCall
+	running, err := readIfWhole(g.pendingPath(c.Session, name), &earlier)
+	return running && !earlier.Overdue && earlier.isOf(n.Agent, n.Owner), err
 }
 
 // admit stores the note of a call that may run.

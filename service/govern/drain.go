@@ -130,6 +130,9 @@ func (d *submitter) pauseFor(agent string, stored map[string]pause) *pausedError
 		return p
 	}
 	p := stored[agent]
+	if p.Denies && p.Terms != d.lastAdmission(agent).Terms { // a person may have ended the refusal
+		return nil
+	}
 	if wait := time.Until(p.Until); wait > 0 && wait <= pauseMax && !d.force {
 		return &pausedError{until: p.Until, why: fmt.Errorf("a record waits another %v: %s", wait.Round(time.Second), p.Problem)}
 	}
@@ -317,13 +320,12 @@ func (d *submitter) store(ctx context.Context, text []byte) error {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recordWithin)
 	defer cancel()
-	_, err := d.outbox.write(ctx, func(b *backlog) ([]byte, error) {
+	return d.outbox.write(ctx, func(b *backlog) ([]byte, error) {
 		if d.origin != "" && d.origin != b.origin() {
 			return nil, errReplaced // these lines would mark its items as finished
 		}
 		return text, nil
 	})
-	return err
 }
 
 // appendPauses appends the pauses that a round has begun or ended.

@@ -221,18 +221,20 @@ func (j *journal) lock(ctx context.Context) (unlock func(), err error) {
 	}, nil
 }
 
-// write appends the lines that compose returns, and returns the number to give to [journal.sync]. No other line can come between
+// write appends the lines that compose returns. No other line can come between
 // the backlog that compose sees and its own lines. After an error, the last of them is not in the journal.
-func (j *journal) write(ctx context.Context, compose func(*backlog) ([]byte, error)) (number uint64, err error) {
+func (j *journal) write(ctx context.Context, compose func(*backlog) ([]byte, error)) error {
 	unlock, err := j.lock(ctx)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	defer unlock()
-	return j.writeLocked(compose)
+
+	_, err = j.writeLocked(compose)
+	return err
 }
 
-// writeLocked is [journal.write] for a caller that holds the append lock.
+// writeLocked is [journal.write] for a caller that holds the append lock. It returns the number for [journal.sync].
 func (j *journal) writeLocked(compose func(*backlog) ([]byte, error)) (number uint64, err error) {
 	var text []byte
 	var refused error

@@ -20,7 +20,7 @@ func endOfTurn(_ *turn, i *OutboxItem) bool {
 // fill adds items with one write.
 func fill(t testing.TB, h *Governor, count int) {
 	t.Helper()
-	_, err := h.outbox.write(t.Context(), func(b *backlog) (text []byte, _ error) {
+	err := h.outbox.write(t.Context(), func(b *backlog) (text []byte, _ error) {
 		for n := range uint64(count) {
 			text = appendLine(text, entry{Item: &OutboxItem{Version: itemVersion, Seq: b.Seq + n + 1, Session: "other", Turn: turn{CLI: "other"}}}, []byte("[]"))
 		}
@@ -53,7 +53,7 @@ func journalOf(t testing.TB, h *Governor) []byte {
 // finishUpTo says in the journal that the items of a session are submitted.
 func finishUpTo(t testing.TB, h *Governor, session string, seq uint64, items int) {
 	t.Helper()
-	_, err := h.outbox.write(t.Context(), func(*backlog) ([]byte, error) {
+	err := h.outbox.write(t.Context(), func(*backlog) ([]byte, error) {
 		return appendLine(nil, entry{Progress: &progress{Session: session, position: position{Done: seq}, Items: items}}, []byte("{}")), nil
 	})
 	succeed(t, err)
@@ -151,7 +151,7 @@ func TestSummaryAheadOfTheJournal(t *testing.T) {
 // Compaction keeps the numbers of items and of turns, and deletes the texts of finished items.
 func TestCompaction(t *testing.T) {
 	h := newHome(t)
-	_, err := h.outbox.write(t.Context(), func(*backlog) (text []byte, _ error) {
+	err := h.outbox.write(t.Context(), func(*backlog) (text []byte, _ error) {
 		for n := range uint64(idleKept + 2) {
 			cli := fmt.Sprint("s", n)
 			text = appendLine(text, entry{Item: &OutboxItem{Seq: n + 1, Session: cli, Turn: turn{CLI: cli, Number: 7}}}, []byte(`"a text"`))

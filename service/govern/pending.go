@@ -1,6 +1,7 @@
 package govern
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,8 +92,8 @@ func (g *Governor) recordWithoutResult(ctx context.Context, path string, age tim
 		return err
 	}
 
-	// A repeat and a call with a signed approval have an entry too.
-	if note.Overdue || note.Again != nil || note.Session != "" {
+	// A call with a signed approval got its entry before it ran.
+	if note.Overdue || note.Session != "" {
 		if age > overdueKept {
 			return durable.RemoveIfExists(path)
 		}
@@ -127,15 +128,19 @@ func (g *Governor) pendingPath(cli, call string) string {
 	return filepath.Join(g.path(dirPending, keyOf(cli)), call+".json")
 }
 
-// noteName returns the name of a call's note. If the call has an id, each attempt has its own note.
-func noteName(c *Call, n *runningCall) string {
-	if c.ID != "" {
-		return notePrefix(c) + n.Record
+// noteName returns the name of a call's note. Each attempt has its own.
+func noteName(c *Call, n *runningCall) string { return notePrefix(c) + n.Record }
+
+// notePrefix is equal for the calls with one id. If there is no id, it is equal for the calls with one input.
+func notePrefix(c *Call) string {
+	if c.ID == "" {
+		return keyOf("is:"+c.Tool+"\x00"+string(c.Input.AppendCanonical(nil))) + "-"
 	}
-	return keyOf("is:" + c.Tool + "\x00" + string(c.Input.AppendCanonical(nil)))
+	return keyOf("id:"+c.ID) + "-"
 }
 
-func notePrefix(c *Call) string { return keyOf("id:"+c.ID) + "-" }
+// isOf reports whether an agent has asked about the call through a process; see [Governor.OwnCalls].
+func (n *runningCall) isOf(agentID, owner string) bool { return n.Agent == agentID && n.Owner == owner }
 
 func (g *Governor) putPending(c *Call, n *runningCall) error {
 	return g.putNote(c.Session, noteName(c, n), n)
@@ -160,29 +165,43 @@ func (g *Governor) putNote(cli, name string, n *runningCall) error {
 // Another hook may have changed the input, or the report may not have it. If no note has the input, findPending returns the newest one
 // with the call's id. Without an id, it returns the only pending call of the tool.
 func (g *Governor) findPending(c *Call) (*pendingCall, error) {
+	all, err := g.notes(c.Session, notePrefix(c), nil)
+	if err != nil {
+		return nil, err
+	}
+	if len(all) > 0 {
+		return g.bestNote(c, all), nil
+	}
 	if c.ID != "" {
-		all, err := g.notes(c.Session, notePrefix(c), nil)
-		if err != nil || len(all) == 0 {
-			return nil, err
-		}
-		input, found := g.inputDigest(c), &all[len(all)-1]
-		for i := range all {
-			if all[i].Input == input {
-				found = &all[i]
-			}
-		}
-		return found, nil
+		return nil, nil //nolint:nilnil // the caller records a call without a note
 	}
-	p := &pendingCall{key: noteName(c, nil)}
-	if found, err := readIfWhole(g.pendingPath(c.Session, p.key), &p.runningCall); found || err != nil {
-		return p, err
-	}
-	all, err := g.pending(c.Session)
+
+	all, err = g.pending(c.Session)
 	all = slices.DeleteFunc(all, func(p pendingCall) bool { return p.Tool != c.Tool })
 	if err != nil || len(all) != 1 {
 		return nil, err
 	}
 	return &all[0], nil
+}
+
+// bestNote chooses the note for a result among several, which are sorted by age. It prefers the newest one with the same
+// input, and among those one that the same agent and process have made.
+func (g *Governor) bestNote(c *Call, notes []pendingCall) *pendingCall {
+	input := g.inputDigest(c)
+	agentID := g.AgentID(c.Agent)
+
+	var sameInput *pendingCall
+	for i := range slices.Backward(notes) {
+		note := &notes[i]
+		if note.Input != input {
+			continue
+		}
+		if note.isOf(agentID, g.owner) {
+			return note
+		}
+		sameInput = cmp.Or(sameInput, note)
+	}
+	return cmp.Or(sameInput, &notes[len(notes)-1])
 }
 
 // findUnrecorded is [Governor.findPending] for a result that was reported before, for the call with the given log record. It returns

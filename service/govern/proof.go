@@ -171,7 +171,6 @@ type runningCall struct {
 	Overdue    bool     `json:"overdue,omitempty"` // the call is recorded without a result; see [Governor.recordOverdue]
 	Private    bool     `json:"private,omitempty"` // the result may have the words of a memory
 	Against    string   `json:"against,omitempty"` // rule that forbids the call
-	Again      *LogLine `json:"again,omitempty"`   // of a repeat after the call was recorded; it counts only if it gets a result
 	Data       stepData `json:"data"`              // data of the transition to computing
 
 	Request *ApprovalRequest `json:"request,omitempty"` // if the call has used a signed approval; with the input only at the gateway

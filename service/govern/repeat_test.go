@@ -94,7 +94,11 @@ func TestRepeats(t *testing.T) {
 			t.Errorf("%s: the id of the approval is %q: %v", c.command, got[0].Approval, err)
 		}
 		succeed(t, h.End(t.Context(), Session{Agent: call.Agent, ID: call.Session}))
-		wantRecords(t, h, 2, c.command+":"+c.log)
+		if c.verdict == effect.Deny {
+			wantRecords(t, h, 2, c.command+":"+c.log)
+		} else { // the last answer has let it run again
+			wantRecords(t, h, 3, c.command+":"+c.log, c.command+":"+string(c.verdict)+":unknown")
+		}
 	}
 }
 

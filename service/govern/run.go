@@ -93,9 +93,6 @@ func (g *Governor) after(ctx context.Context, c *Call, res Result) error {
 	if err != nil {
 		return err
 	}
-	if p.Again != nil {
-		g.log(p.Again)
-	}
 	earlier.add(key, answer{record: p.Record}) // first: after a crash, a repeat finds out from the note whether the result is recorded
 	result.ID, result.Millis, result.Approval = p.Record, p.millis(), p.Data.Approval
 	output, how := g.record(p.Tool, res.Output, p.Private) // before the outbox is locked, because the output may be long
@@ -192,7 +189,7 @@ func (g *Governor) resolve(ctx context.Context, s Session, onlyRefused bool) err
 			continue
 		}
 		held, err := g.lockAnswers(ctx, cli, p.Call)
-		if err == nil && (p.Again != nil || p.Overdue) {
+		if err == nil && p.Overdue {
 			err = g.forgetPending(cli, p.key)
 		} else if err == nil && !missing(g.pendingPath(cli, p.key)) { // otherwise its result has just arrived
 			err = g.putCall(ctx, cli, &p.runningCall, p.key, &LogLine{ID: p.Record, Result: result}, func(*turn) []Step { return []Step{p.unresolved(result, reason)} })

@@ -110,7 +110,7 @@ func pauses(t testing.TB, h *Governor) (all map[string]pause) {
 
 func setPause(t testing.TB, h *Governor, p pause) {
 	t.Helper()
-	_, err := h.outbox.write(t.Context(), func(*backlog) ([]byte, error) { return appendLine(nil, entry{Pause: &p}, nil), nil })
+	err := h.outbox.write(t.Context(), func(*backlog) ([]byte, error) { return appendLine(nil, entry{Pause: &p}, nil), nil })
 	succeed(t, err)
 }
 
