@@ -20,7 +20,24 @@ func (h hit) start() int { return h.parts[0].start }
 func (h hit) end() int   { return h.parts[len(h.parts)-1].end }
 
 // covers reports whether the other hit begins and ends in parts of this one, and not in the text between them.
-func (h hit) covers(other hit) bool { return h.has(other.start()) && h.has(other.end()-1) }
+func (h hit) covers(other hit) bool {
+	// The short words before a key's footer are parts of the key, but not of its value. If the key is a false alarm,
+	// a password among them must still count.
+	if h.kind == kindPrivateKey && other.kind != kindPrivateKey && other.end() > h.valueEnd() {
+		return false
+	}
+	return h.has(other.start()) && h.has(other.end()-1)
+}
+
+// valueEnd returns the end of a private key's last long line.
+func (h hit) valueEnd() int {
+	for _, part := range slices.Backward(h.parts) {
+		if part.end-part.start >= lineBytesMin {
+			return part.end
+		}
+	}
+	return h.start()
+}
 
 func (h hit) has(position int) bool {
 	i := sort.Search(len(h.parts), func(i int) bool { return h.parts[i].end > position })
@@ -42,6 +59,18 @@ func Find(text string) (found []Match) {
 // In reports whether a text contains a credential.
 func In(text string) bool { return len(Find(text)) > 0 }
 
+// InExcept is like [In], but ignores the harmless credentials. It asks about each one, without [Credential.Line].
+// If there are too many to list, it reports true.
+func InExcept(text string, harmless func(Credential) bool) bool {
+	hits, complete := search(unescaped(text, false).text, false)
+	if !complete {
+		return true
+	}
+
+	hits = slices.DeleteFunc(hits, func(h hit) bool { return harmless(Credential{Kind: h.kind, Value: h.value}) })
+	return len(hits) > 0
+}
+
 // Credential is a credential apart from the form in which a text shows it.
 type Credential struct {
 	Kind  string
@@ -51,9 +80,10 @@ type Credential struct {
 
 // InJSON returns the different credentials in a JSON text. It ignores a match that begins in the middle of base64,
 // because a large image may have one by chance. If complete is false, there were too many to list.
+// Unlike [Find], it also reads hex dumps, text in base64, and lines that a terminal has wrapped.
 func InJSON(text []byte) (found []Credential, complete bool) {
 	plain := unescaped(string(text), false).text
-	hits, complete := search(plain, true)
+	hits, complete := searchOutput(plain)
 
 	seen := map[string]bool{}
 	line, counted := 1, 0

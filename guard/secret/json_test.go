@@ -49,6 +49,7 @@ func TestKindInJSON(t *testing.T) {
 // FuzzKindInJSON checks that no text before a credential hides it.
 func FuzzKindInJSON(f *testing.F) {
 	f.Add(`{"a":"\\\u12\n`)
+	f.Add("00000000: 6768  gh\n0000020   a  \\n 303\n0000040 6867\n" + strings.Repeat("YWJj", 16) + "\nYQ==")
 	f.Fuzz(func(t *testing.T, before string) {
 		if KindInJSON([]byte(before+"     "+githubToken)) == "" {
 			t.Errorf("no credential found after %q", before)
