@@ -36,6 +36,10 @@ type Call struct {
 
 	Declared *Declaration // may be nil
 	Writes   bool         // an annotation says that the tool writes
+
+	// FalseAlarm is asked about each literal value that would count as a secret. If it reports true, the value counts
+	// as ordinary text. It may be nil.
+	FalseAlarm func(secret.Credential) bool
 }
 
 // Finding is an effect and the part of the call that causes it. The part may contain paths and commands, so it must not leave
@@ -148,6 +152,7 @@ func (g *Guard) follow(c Call, cautious bool) *shell.Shell {
 	}
 	s := shell.New(places, dir, programs.Run, d)
 	s.Cautious, s.Visit = cautious, g.visit
+	s.FalseAlarm = c.FalseAlarm
 	follow(s, c.Tool, c.Input, c.Declared)
 	if c.Declared != nil {
 		followDeclared(s, c)

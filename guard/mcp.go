@@ -130,7 +130,7 @@ func (t *tool) argument(key string) {
 	default:
 		t.resembles(key, values)
 		value := strings.Join(values, "\n")
-		if secret.In(value) {
+		if t.HasCredential(value) {
 			t.Name(t.name)
 			report(t.Shell, "send", "secret", "remote", true, t.server)
 		} else if secret.Personal(value) {
@@ -290,7 +290,7 @@ func (t *tool) request(address string) {
 	if body := t.in.text("body", "data", "payload"); body != "" {
 		words = append(words, "-d", body)
 	}
-	if secret.In(address) {
+	if t.HasCredential(address) {
 		report(t.Shell, "send", "secret", "remote", true, address)
 	}
 	t.Shown(t.Command(words, ""))

@@ -169,7 +169,7 @@ func follow(s *shell.Shell, tool string, in input, d *Declaration) {
 				s.TouchHost(url)
 			}
 			s.Shown(s.Command([]string{"curl", address}, ""))
-			if secret.In(address) {
+			if s.HasCredential(address) {
 				report(s, "send", "secret", "remote", true, address)
 			}
 		}
@@ -225,7 +225,7 @@ func run(s *shell.Shell, in input, power bool) {
 			s.Name(d)
 			report(s, "write", "guard", "project", false, "")
 		}
-		if secret.In(text) {
+		if s.HasCredential(text) {
 			s.Name(text)
 			report(s, "write", "secret", "local", true, "")
 		}
@@ -289,7 +289,7 @@ func write(s *shell.Shell, file, text string) {
 	s.TouchFile("write", file, false)
 	s.Configures(file, text)
 	sample := isSample(rel)
-	if at.What != "secret" && hasSecret(text, sample) {
+	if at.What != "secret" && hasSecret(s, text, sample) {
 		report(s, "write", "secret", "project", true, file)
 	}
 	if secret.Personal(text) || !sample && secret.Register(text) {
@@ -315,9 +315,10 @@ func write(s *shell.Shell, file, text string) {
 
 // hasSecret reports whether a text contains a credential. Samples, such as tests, may contain private keys, web tokens and
 // secret values of their own.
-func hasSecret(text string, sample bool) bool {
-	return slices.ContainsFunc(secret.Find(text), func(m secret.Match) bool {
-		return !sample || m.Kind != "private key" && m.Kind != "web token" && m.Kind != "secret value"
+func hasSecret(s *shell.Shell, text string, sample bool) bool {
+	return secret.InExcept(text, func(found secret.Credential) bool {
+		usualInSamples := found.Kind == "private key" || found.Kind == "web token" || found.Kind == "secret value"
+		return sample && usualInSamples || s.IsFalseAlarm(found)
 	})
 }
 

@@ -71,7 +71,7 @@ func sendBody(s *shell.Shell, body, in, to string) {
 		}
 		s.Sent(body, to)
 		leaves(s, body, to, "files")
-		if secret.In(mark.Known(body)) {
+		if s.HasCredential(mark.Known(body)) {
 			report(s, "send", "secret", "remote", true, to)
 		} else if secret.Personal(body) {
 			report(s, "send", "personal", "remote", true, to)
@@ -219,7 +219,7 @@ func publish(s *shell.Shell, name string, args []string, in string) {
 		s.Sent(a, name)
 		switch known := mark.Known(a); {
 		case len(known) < 12:
-		case secret.In(known):
+		case s.HasCredential(known):
 			report(s, "send", "secret", "remote", true, name)
 		case secret.Personal(known), secret.Confidential(known):
 			report(s, "send", "personal", "remote", true, name)

@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/secret"
 )
 
 // Limits of the work for one call.
@@ -65,6 +66,8 @@ type Call struct {
 	Touches  []Finding                    // see [Shell.Touch]
 	Visit    func(path string, runs bool) // if not nil, receives each folder in which a command runs, and each path that the call may name
 
+	FalseAlarm func(secret.Credential) bool // may be nil; see [Call.IsFalseAlarm]
+
 	Files map[string]string // content of files that the call writes, by path
 	links map[string]string // links and copies of programs that the call makes, by path in lower case
 	Moved []string          // destinations of files that the call moves
@@ -90,6 +93,14 @@ type Call struct {
 	touchBytes         int
 	exhausted          bool
 }
+
+// IsFalseAlarm reports whether a value only looks like a credential.
+func (c *Call) IsFalseAlarm(found secret.Credential) bool {
+	return c.FalseAlarm != nil && c.FalseAlarm(found)
+}
+
+// HasCredential reports whether a text contains a credential that is no false alarm.
+func (c *Call) HasCredential(text string) bool { return secret.InExcept(text, c.IsFalseAlarm) }
 
 // Shell is the environment in which commands run. Its methods must not be called concurrently.
 type Shell struct {

@@ -40,7 +40,7 @@ func (g *Governor) Before(ctx context.Context, c *Call) Decision {
 func (g *Governor) judge(c *Call, at time.Time) (*LogLine, *Judgement) {
 	judge, err := g.liveJudge()
 	live := liveCall(c, g.Dir)
-	j := judge.Judge(live)
+	j := judge.judgeExcept(live, g.falseAlarmsOf(c))
 	if live.Input, j.private = withoutMemories(c.Tool, live.Input); j.private {
 		j.withholdMemories()
 	}
@@ -78,6 +78,12 @@ func (g *Governor) before(ctx context.Context, c *Call, began time.Time) (d Deci
 		}
 	}
 
+	falseAlarmHint := ""
+	if refused == nil && len(j.secrets) > 0 {
+		falseAlarmHint = g.settleFalseAlarms(ctx, c, j.secrets, r.Command)
+		r, j = g.judge(c, began)
+	}
+
 	r.Observed = g.Config.Mode == Observe && j.Decision != effect.Allow
 	if !r.Observed && j.Decision == effect.Ask && !c.CanAsk && len(c.Input.AppendCanonical(nil)) > readableMax {
 		r.Decision = effect.Deny // nobody could read it
@@ -104,6 +110,7 @@ func (g *Governor) before(ctx context.Context, c *Call, began time.Time) (d Deci
 		return g.withoutRecord(ctx, c, j, n, err)
 	}
 	if d.Verdict != effect.Allow {
+		d.Reason += falseAlarmHint
 		if p, _ := g.policyOrDefault(); len(g.Unsigned(p)) > 0 {
 			d.Reason += unsignedHint
 		}

@@ -48,7 +48,7 @@ type Judgement struct {
 	findings []guard.Finding
 	private  bool // see [withoutMemories]
 
-	secrets []secret.Credential // of a request to a model; nil if there are too many to list them all
+	secrets []secret.Credential // that a person could declare false alarms; nil if there are too many to list
 }
 
 // Judge decides about a tool call.

@@ -173,6 +173,7 @@ func (g *Governor) EndStanding(ctx context.Context, id string) (err error) {
 func (g *Governor) covers(s *Standing, c *Call) bool {
 	p, _ := g.policyOrDefault()
 	judge, live := NewJudge(p), liveCall(c, g.Dir)
+	live.FalseAlarm = g.falseAlarmsOf(c)
 	for j := judge; j != nil; j = j.floor {
 		j.rules = slices.DeleteFunc(slices.Clone(j.rules), func(r effect.Rule) bool {
 			return r.Name == s.Rule && r.Decision == effect.Ask && sameMatch(r.Match, s.rule.Match)
