@@ -211,6 +211,11 @@ func dumps(text string) iter.Seq2[span, []byte] {
 
 			goesOn := hasOffsets && strings.Trim(offset, "0") != "" && at-block.end <= gutterBytesMax
 			if offset == "" {
+				// With two formats, od repeats each row in an indented line.
+				if hasOffsets && at-block.end <= gutterBytesMax && strings.HasPrefix(text[at+1:], "  ") {
+					continue
+				}
+
 				// Many lines begin with a number or a digest. Only a row of text begins a dump.
 				goesOn = !hasOffsets && file != nil && at-block.end <= 1
 				if !goesOn && (len(row) < rowBytesMin || !isText(row)) {

@@ -36,7 +36,8 @@ func TestSecretsInDumps(t *testing.T) {
 
 	for _, command := range []string{
 		"xxd", "xxd -g1 -u", "xxd -c 24", "xxd -p", "xxd | cat -n", "hexdump", "hexdump -C", "hexdump -c", "hexdump -x",
-		"od", "od -b", "od -c", "od -a", "od -x", "od -Ax -tx1", "od -An -tx1", "od -tx4", "od -c | cat -n", "base64",
+		"od", "od -b", "od -c", "od -a", "od -x", "od -Ax -tx1", "od -An -tx1", "od -tx4", "od -c | cat -n",
+		"od -tx1 -c", "od -bc", "base64",
 	} {
 		t.Run(command, func(t *testing.T) {
 			if _, err := exec.LookPath(strings.Fields(command)[0]); err != nil {

@@ -167,7 +167,7 @@ func (g *Governor) settleFalseAlarms(ctx context.Context, c *Call, secrets []sec
 		return ""
 	}
 
-	place := "the call " + oneLine(c.Tool+" "+command, placeBytesMax)
+	place := "the call " + oneLine(command, placeBytesMax)
 	return g.askFalseAlarms(ctx, judge, c.alarmScope(), secrets, func(string) string { return place })
 }
 
