@@ -254,6 +254,56 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 			[]string{"cat -n first", "grep -r x db", "frob link/001.sql", "tar cf /tmp/a.tar db", `Grep {"path":"db"}`},
 			[]string{"grep -r migrations src"},
 		},
+		{
+			anyChange, []string{"db/migrations/"},
+			[]string{
+				"cd link && tar xf /tmp/a.tar", "cd link && unzip /tmp/a.zip", "pg_dump -f first", "uniq a first",
+				"openssl rand -out first 9", "git diff --output=first", "git clone https://a.dev/b link/b",
+				`ruby -e "File.write('first', 'y')"`, `python3 -c "Path('db').rename('old')"`,
+				`node -e "require('fs').renameSync('db', 'old')"`, `python3 -c "table.to_csv('first')"`,
+				`frob {"destination":"first"}`, `frob {"output_dir":"link"}`, "cd db; cd /tmp; rm -r ~-/migrations",
+			},
+			[]string{"tar xf /tmp/a.tar", "uniq first", `frob {"source":"first"}`, `frob {"directory":"."}`},
+		},
+		{
+			effect.Match{Does: []string{"read"}}, []string{"db/migrations/"},
+			[]string{"frob --input=first", "frob db/mig*/*", `python3 -c "pandas.read_csv('first')"`},
+			[]string{"frob --exclude=first", "frob src/*", `python3 -c "print('first')"`},
+		},
+		{
+			effect.Match{}, []string{"pastebin.com"},
+			[]string{
+				"curl https://ｐastebin。com", "curl https://paste\u00adbin.com", "curl https:/pastebin.com",
+				`WebFetch {"url":"https://pastebin.com\\@a.dev"}`, `curl 'https://a.dev\@pastebin.com'`,
+				"ssh -L 80:pastebin.com:80 a", "curl --connect-to ::pastebin.com: a.dev",
+				`frob {"hostname":"pastebin.com"}`, `python3 -c "HTTPSConnection('pastebin.com')"`,
+			},
+			[]string{`frob {"title":"pastebin.com"}`},
+		},
+		{
+			anyChange, []string{"web5"},
+			[]string{
+				`mcp__ssh__exec {"host":"web5","command":"systemctl restart nginx"}`,
+				`execute_sql {"host":"web5","sql":"insert into a values (1)"}`,
+			},
+			[]string{`mcp__ssh__exec {"host":"web5","command":"uptime"}`},
+		},
+		{
+			anyChange, []string{"github.com/acme/*"},
+			[]string{
+				"gh pr merge 1 -R acme/shop", "gh api repos/acme/shop/issues -f title=a", "gh repo edit acme/shop",
+				"git remote add origin git@github.com:acme/shop; gh pr merge", `frob {"owner":"acme","repo":"shop"}`,
+			},
+			[]string{"gh pr view 1 -R acme/shop", "gh pr merge 1 -R ada/shop"},
+		},
+		{
+			anyPush, []string{"main"},
+			[]string{
+				"git fetch . topic:main", "git subtree push --prefix src origin main", "git branch -m main old",
+				"git branch -m old",
+			},
+			[]string{"git fetch origin main:main", "git branch -f a main", "git update-ref refs/heads/a main"},
+		},
 		{anyChange, []string{"/tmp/keep", "keep/"}, []string{"echo y > /tmp/keep/a"}, []string{"echo y > /tmp/a"}},
 		{anyChange, []string{"~/notes/*"}, []string{"touch ../notes/a"}, []string{"touch notes/a"}},
 		{anyChange, []string{"link/*"}, []string{"rm db/migrations/001.sql"}, []string{"rm db/a"}},
@@ -317,6 +367,7 @@ func TestLimitsHideNoLabel(t *testing.T) {
 
 	for limit, command := range map[string]string{
 		"number": "touch " + strings.Repeat("a ", 20_001) + "f1",
+		"hosts":  `run_on {"cmd":"ssh a touch b; ssh c touch d","hosts":[` + strings.Repeat(`"a",`, 10_001) + `"b"]}`,
 		"bytes":  "cd " + strings.Repeat("a", 4096) + "; touch " + strings.Repeat("a ", 1024) + "f1",
 	} {
 		effects = project.effects(t, labels, command)

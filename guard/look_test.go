@@ -184,7 +184,10 @@ func TestOverwritingOutsideTheProjectAsks(t *testing.T) {
 	project := newShop(t)
 	writeFile(t, filepath.Dir(string(project))+"/old/family.zip", "x")
 
-	for _, command := range []string{"dd if=a of=", "cp a ", "mv a ", "echo y > ", "sort a -o ", "rsync a "} {
+	for _, command := range []string{
+		"dd if=a of=", "cp a ", "mv a ", "echo y > ", "sort a -o ", "rsync a ",
+		"frob --output ", "openssl rand -out ", "ffmpeg -y -i a ", "uniq a ",
+	} {
 		for file, want := range map[string]effect.Decision{
 			"../old/family.zip":                 effect.Ask,
 			"../old/new.zip":                    effect.Allow,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/act"
+	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/programs"
 	"github.com/bizra/bizra/guard/secret"
@@ -40,6 +41,7 @@ func remote(s *shell.Shell, server, name string, in input, declared string, gues
 	t.in.collect("", map[string]any(in), 0)
 	t.text = server + " " + name + " " + t.named()
 	s.Remote = match.Any(slices.Concat(t.words, t.host), "ssh", "kube", "kubernetes", "kubectl", "pod", "vps") || match.In("remote", t.host...)
+	defer t.touchHosts(len(s.Findings))
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
 		t.argument(key)
 	}
@@ -368,16 +370,53 @@ func (t *tool) touchTargets() {
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(t.in)) {
-		if isProse(key) || !match.Any(act.Words(key), "path", "paths", "file", "files", "filename", "filepath") {
-			continue
-		}
-		for _, file := range t.in.list(key) {
-			t.TouchFile(does, file, false)
+		if !isProse(key) {
+			t.touchFiles(key, does)
 		}
 	}
 
+	// These are the parameters by which GitHub's API names a repository.
+	owner, repo := t.in.text("owner"), t.in.text("repo")
+	var addresses []string
+	if owner != "" && repo != "" {
+		addresses = []string{"github.com/" + owner + "/" + repo}
+		t.Touch(shell.Finding{Effect: effect.Effect{Does: does, What: "service", Where: "remote"}, Addresses: addresses})
+	}
+
 	history := effect.Effect{Does: does, What: "history", Where: "remote"}
-	t.Touch(shell.Finding{Effect: history, Branches: t.in.list("branch")})
+	if branches := t.in.list("branch"); len(branches) > 0 {
+		t.Touch(shell.Finding{Effect: history, Branches: branches, Addresses: addresses})
+	}
+}
+
+// touchFiles records the values of an argument whose key says that they are files or folders.
+func (t *tool) touchFiles(key, does string) {
+	words := act.Words(key)
+	for _, name := range t.in.list(key) {
+		switch {
+		case match.Any(words, "path", "paths", "file", "files", "filename", "filepath", "destination", "dest"):
+			t.TouchFile(does, name, false)
+		case match.Any(words, "dir", "directory", "folder") && !match.Any(words, "working", "work"):
+			t.TouchFile(does, t.Abs(name, t.Dir)+"/"+mark.New(mark.Some, ""), false)
+		case isWord(key, "source src") && !strings.Contains(name, "\n"):
+			t.TouchOperand("read", name)
+		}
+	}
+}
+
+// touchHosts records the hosts in the arguments, and gives them to the tool's effects, which begin at the index before.
+func (t *tool) touchHosts(before int) {
+	var hosts []string
+	for _, key := range slices.Sorted(maps.Keys(t.in)) {
+		if match.Any(act.Words(key), "host", "hosts", "hostname", "server", "domain", "dsn", "connection") {
+			hosts = append(hosts, t.in.list(key)...)
+		}
+	}
+
+	for _, host := range hosts {
+		t.TouchHost(host)
+	}
+	t.Locate(before, hosts)
 }
 
 // git examines a tool that is named after a command of git.

@@ -8,6 +8,9 @@ import (
 	"path"
 	"strconv"
 	"strings"
+	"unicode"
+
+	"golang.org/x/text/unicode/norm"
 )
 
 // Split returns the host and the path of a URL, of user@host:path, or of a plain host. The host is in lower case,
@@ -16,7 +19,9 @@ func Split(address string) (host, file string) {
 	if end := strings.IndexAny(address, "?#"); end >= 0 {
 		address = address[:end]
 	}
-	if scheme, rest, found := strings.Cut(address, "://"); found && !strings.Contains(scheme, "/") {
+	if scheme, rest, _ := strings.Cut(address, ":"); isWeb(scheme) { // clients accept any number of slashes
+		address = strings.TrimLeft(rest, "/")
+	} else if scheme, rest, found := strings.Cut(address, "://"); found && !strings.Contains(scheme, "/") {
 		address = strings.TrimLeft(rest, "/")
 	}
 
@@ -30,11 +35,28 @@ func Split(address string) (host, file string) {
 		file = port + "/" + file
 	}
 
-	host = strings.TrimRight(strings.ToLower(unescape(host)), ".")
+	host = strings.TrimRight(foldHost(unescape(host)), ".")
 	if ip, ok := parseIP(host); ok {
 		host = ip.String()
 	}
 	return host, path.Clean("/" + unescape(file))
+}
+
+func isWeb(scheme string) bool {
+	return strings.EqualFold(scheme, "http") || strings.EqualFold(scheme, "https")
+}
+
+// foldHost maps wide letters, other dots and invisible characters as clients do before they look a name up (UTS 46).
+func foldHost(host string) string {
+	return strings.Map(func(r rune) rune {
+		switch {
+		case r == '。':
+			return '.'
+		case unicode.In(r, unicode.Cc, unicode.Cf, unicode.Variation_Selector):
+			return -1
+		}
+		return unicode.ToLower(r)
+	}, norm.NFKC.String(host))
 }
 
 // Host returns the host of an address, as [Split] does.

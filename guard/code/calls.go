@@ -124,6 +124,9 @@ func (p *program) call(name string, v value, args []value) value {
 	if name == "os.replace" { // other functions of that name change strings
 		function = "rename"
 	}
+	if match.In(name, "File.write", "File.binwrite", "IO.write") { // others write to a file that is open
+		function = "writeFile"
+	}
 	if !strings.Contains(function, "close") {
 		p.uses(function, v, args)
 	}
@@ -212,7 +215,9 @@ func (p *program) effect(name, function string, v value, args []value, object st
 		if len(args) == 1 && v.file != "" { // path.rename(to)
 			paths = []string{v.file, args[0].text}
 		}
-		if len(paths) == 2 && (fileLike(name, v) || strings.HasPrefix(name, "shutil.") || strings.HasPrefix(name, "File.")) {
+		movesFile := fileLike(name, v) || v.file != "" || strings.HasSuffix(function, "Sync") ||
+			match.HasPrefix(name, "shutil.", "File.")
+		if len(paths) == 2 && movesFile {
 			p.Command(append([]string{"mv", "--"}, paths...))
 		}
 	case "copyFile":

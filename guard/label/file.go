@@ -37,14 +37,24 @@ func (m *Matcher) File(file File) effect.Labels {
 	}
 
 	labels = m.expanded(file)
-	if labels != "" && file.Guess {
-		if _, exists := m.disk.Fresh().IsDir(file.Path); !exists {
-			labels = ""
-		}
+	if labels != "" && file.Guess && !m.exists(file.Path) {
+		labels = ""
 	}
 
 	m.files[file] = labels
 	return labels
+}
+
+// exists reports whether a path is on the disk, or has wildcards that match something there.
+func (m *Matcher) exists(p string) bool {
+	d := m.disk.Fresh()
+	_, exists := d.IsDir(p)
+	if exists || !strings.ContainsAny(p, "*?[") {
+		return exists
+	}
+
+	matches, _ := d.Glob(path.Clean(p))
+	return len(matches) > 0
 }
 
 // expanded returns the labels of a file and of everything that its wildcards match.
@@ -62,7 +72,8 @@ func (m *Matcher) expanded(file File) effect.Labels {
 	if file.Remote {
 		return m.named(path.Clean(file.Path), file, wild)
 	}
-	if !wild || file.Guess {
+	mayBeCostly := file.Guess && strings.Contains(file.Path, "**") // not worth a search of the whole project
+	if !wild || mayBeCostly {
 		return m.resolved(file, false)
 	}
 

@@ -104,7 +104,18 @@ func (m *Matcher) Address(text string) effect.Labels {
 		return m.all
 	}
 
-	host, file := address.Split(mark.Readable(text))
+	// Browsers read a backslash as a slash and curl does not, so they may reach different hosts.
+	text = mark.Readable(text)
+	labels := m.located(text)
+	if strings.Contains(text, `\`) {
+		labels = labels.Union(m.located(strings.ReplaceAll(text, `\`, "/")))
+	}
+	return labels
+}
+
+// located returns the labels of one reading of an address.
+func (m *Matcher) located(text string) effect.Labels {
+	host, file := address.Split(text)
 	location := host + strings.TrimSuffix(strings.ToLower(file), ".git")
 
 	return m.Text(host).Union(m.labelsWith(func(p pattern) bool {

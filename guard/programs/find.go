@@ -32,7 +32,7 @@ func pack(s *shell.Shell, args []string, _ string) string {
 			s.Lose(to)
 		}
 		if to == "" && !has(args, "-t|-l|--list") {
-			s.TouchFile("write", "./"+mark.New(mark.Some, ""), false)
+			s.TouchFile("write", s.Dir+"/"+mark.New(mark.Some, ""), false)
 			for _, member := range o[min(len(o), 1):] {
 				s.TouchFile("write", member, true)
 			}
@@ -347,7 +347,7 @@ func execute(s *shell.Shell, command, roots, hits []string, narrow bool) string 
 
 // unpack examines where an archive is extracted. replaces means that it overwrites existing files.
 func unpack(s *shell.Shell, to string, replaces bool) {
-	s.TouchFile("write", to+"/"+mark.New(mark.Some, ""), false)
+	s.TouchFile("write", s.Abs(to, s.Dir)+"/"+mark.New(mark.Some, ""), false)
 	switch at := s.At(to); {
 	case at.What == "guard" || at.What == "secret" || s.Real(to) == s.Home():
 		report(s, "write", "guard", at.Where, true, to)

@@ -104,6 +104,9 @@ func git(s *shell.Shell, args []string, in string) string {
 		}
 	case "reset", "clean", "checkout", "switch", "restore", "checkout-index", "read-tree", "rm", "worktree", "merge", "pull":
 		r.discard()
+	case "for-each-repo":
+		r.Set("GIT_DIR", unknown)
+		return r.Command(append([]string{"git"}, behind(r.args, 0, "--config")...), in)
 	case "commit-tree": // makes a commit without running hooks
 		report(s, "write", "guard", "project", false, r.verb)
 	case "annex": // git annex drop checks for other copies, except with --force

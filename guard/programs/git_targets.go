@@ -20,13 +20,26 @@ const (
 
 // resolveTargets finds the files, remotes and branches of a command. Its findings begin at the index before.
 func (r *repository) resolveTargets(before int, in string) {
+	r.TouchFile("write", option(r.args, "--output"), false)
+
 	switch r.verb {
 	case "push":
 		r.resolvePush(before)
+	case "subtree":
+		ops := operands(r.args, "-P", "--prefix")
+		if first(ops) == "push" {
+			r.ops = ops[1:]
+			r.resolvePush(before)
+		}
+	case "clone":
+		if len(r.ops) > 1 && !strings.Contains(last(r.ops), ":") {
+			r.TouchFile("write", last(r.ops), true)
+		}
 	case "fetch", "pull", "ls-remote":
 		for _, address := range r.addressesOf(cmp.Or(first(r.ops), "origin")) {
 			r.TouchHost(address)
 		}
+		r.resolveFetched()
 	case "remote":
 		if len(r.ops) > 2 && match.In(r.ops[0], "add", "set-url") {
 			r.remember("remote."+r.ops[1]+".url", r.ops[2])
@@ -96,9 +109,28 @@ func (r *repository) resolveCheckout() {
 	r.remember(checkedOut, cmp.Or(created, first(r.ops)))
 }
 
+// resolveFetched records the local branches that a fetch moves to another branch, as topic:main does.
+func (r *repository) resolveFetched() {
+	for _, refspec := range r.ops[min(len(r.ops), 1):] {
+		from, to, found := strings.Cut(refspec, ":")
+		if found && branchOf(from) != branchOf(to) {
+			change := effect.Effect{Does: "write", What: "history", Where: "project"}
+			r.Touch(shell.Finding{Effect: change, Branches: []string{branchOf(to)}})
+		}
+	}
+}
+
 func (r *repository) resolveBranches(before int) {
+	refs := operands(r.args)
+	switch {
+	case r.verb == "update-ref", !r.has("-d|--delete|-D|-m|-M|--move|-c|-C|--copy"):
+		refs = r.ops[:min(len(r.ops), 1)] // the second operand only says where the branch will point
+	case len(refs) == 1 && r.has("-m|-M|--move"):
+		refs = append(refs, r.currentBranches()...)
+	}
+
 	var branches []string
-	for _, ref := range r.ops {
+	for _, ref := range refs {
 		branches = append(branches, branchOf(ref))
 	}
 
@@ -231,4 +263,27 @@ func (r *repository) gitKey(name string) string {
 		r.root = cmp.Or(r.Disk.WorkingTree(r.Dir), r.Project())
 	}
 	return r.root + " " + strings.ToLower(name)
+}
+
+// touchHubRepository gives the remote effects of gh, which begin at the index before, the address of their repository.
+func touchHubRepository(s *shell.Shell, before int, args []string) {
+	name := cmp.Or(option(args, "-R", "--repo"), s.Get("GH_REPO"))
+	for _, op := range operands(args, forPeople...) {
+		rest, isEndpoint := strings.CutPrefix(strings.TrimPrefix(op, "/"), "repos/")
+		isNamed := strings.HasPrefix(op, "https://") || (first(args) == "repo" && strings.Contains(op, "/"))
+		if name == "" && (isEndpoint || isNamed) && !strings.Contains(op, "{owner}") {
+			name = rest
+		}
+	}
+
+	var addresses []string
+	switch owner, _, _ := strings.Cut(name, "/"); {
+	case name == "":
+		addresses = (&repository{Shell: s}).settings("remote.origin.url")
+	case strings.ContainsAny(owner, ".:"): // it begins with a host
+		addresses = []string{name}
+	default:
+		addresses = []string{cmp.Or(s.Get("GH_HOST"), "github.com") + "/" + name}
+	}
+	s.Locate(before, addresses)
 }

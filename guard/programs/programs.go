@@ -77,6 +77,9 @@ func Run(s *shell.Shell, words []string, in string) string {
 	touchFiles(s, name, args, in)
 	addresses := addressesIn(s, name, args)
 	out += passesArchive(s, name, args, addresses, in)
+	if name == "gh" {
+		defer touchHubRepository(s, before, args)
+	}
 	defer touchHosts(s, before, addresses)
 	defer complete(s, before, words[0], name, args, in)
 	if p := special(name); p != nil {

@@ -205,6 +205,7 @@ func (h *host) Unfamiliar(function string, args []string) {
 		h.TouchFile("write", first(args), false)
 		h.TouchFile("write", last(args), false) // path.touch()
 	}
+	h.touchArgument(function, first(args))
 	deletes := match.Contains(strings.ToLower(function), "rm", "remove", "delete", "unlink", "wipe", "purge", "destroy", "erase", "trash")
 	for _, text := range args {
 		words := strings.Fields(text)
@@ -215,6 +216,23 @@ func (h *host) Unfamiliar(function string, args []string) {
 		if lost {
 			report(h.Shell, "run", "code", "unknown", true, text)
 		}
+	}
+}
+
+// touchArgument records the first argument of an unknown function, where libraries take a file or a host.
+func (h *host) touchArgument(function, text string) {
+	if text == "" || mark.Has(text) || strings.Contains(text, "\n") {
+		return
+	}
+
+	switch function = strings.ToLower(function); {
+	case strings.Contains(text, "://"), strings.Contains(function, "connect"):
+		h.TouchHost(text)
+		h.TouchOperand("read", text) // sqlite3.connect
+	case match.HasPrefix(function, "to_", "save"): // table.to_csv
+		h.TouchFile("write", text, false)
+	default:
+		h.TouchOperand("read", text)
 	}
 }
 
@@ -330,6 +348,7 @@ func evaluateWords(s *shell.Shell, args []string, in string) string {
 	if text == "" {
 		text = in
 	}
+	s.Unsettled = s.Unsettled || mark.Has(text)
 	if _, ok := mark.Only(text); ok {
 		return runText(s, text, in)
 	}
@@ -345,6 +364,7 @@ func source(s *shell.Shell, args []string, in string) string {
 	if len(args) < 2 {
 		return ""
 	}
+	s.Unsettled = true
 	if args[1] == "/dev/stdin" || args[1] == "-" {
 		return runText(s, in, "")
 	}

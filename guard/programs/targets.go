@@ -21,7 +21,7 @@ var (
 	// dialers lists programs whose operands are hosts.
 	dialers = strings.Fields("nc ncat netcat socat telnet ftp lftp sftp dig nslookup host ping drill whois traceroute")
 	// fetchers lists programs whose operands are URLs, even without a scheme.
-	fetchers    = strings.Fields("curl wget http https xh httpie aria2c")
+	fetchers    = strings.Fields("curl wget http https xh httpie aria2c lynx w3m links elinks")
 	compressors = strings.Fields("gzip bzip2 xz gunzip bunzip2 unxz")
 	sshOptions  = strings.Fields("-i -p -l -o -L -R -D -F -J -b -c -m -W -S -E -e -B -I -O -w")
 )
@@ -35,8 +35,10 @@ func addressesIn(s *shell.Shell, name string, args []string) (addresses []string
 		valued := slices.Concat(bodyOptions, fileOptions, headerOptions, otherOptions, []string{"-o", "--output", "-X"})
 		addresses = append(operands(args, valued...), parseRequest(name, args).url, option(args, "-x", "--proxy"))
 		addresses = append(withAlternatives(addresses), s.Values(isProxy)...)
+		addresses = append(addresses, routedHosts(args, "--connect-to", "--resolve")...)
 	case match.In(name, "ssh", "mosh", "autossh"):
 		addresses = []string{first(behind(args, 0, sshOptions...)), option(args, "-J")}
+		addresses = append(addresses, routedHosts(args, "-L", "-R", "-W")...)
 	case name == "socat":
 		for _, arg := range args {
 			_, address, _ := strings.Cut(arg, ":") // TCP:example.com:80
@@ -49,6 +51,17 @@ func addressesIn(s *shell.Shell, name string, args []string) (addresses []string
 	}
 
 	return slices.DeleteFunc(addresses, func(a string) bool { return a == "" || match.HasPrefix(a, "/", "file:") })
+}
+
+// routedHosts returns the hosts and ports in options that route a connection, such as -L 80:example.com:80.
+func routedHosts(args []string, options ...string) (hosts []string) {
+	for i := range args {
+		route := option(args[i:min(i+2, len(args))], options...)
+		if strings.Contains(route, ":") {
+			hosts = append(hosts, strings.Split(route, ":")...)
+		}
+	}
+	return hosts
 }
 
 func isProxy(variable string) bool {
@@ -149,8 +162,18 @@ func touchOperands(s *shell.Shell, name string, args []string) {
 		args = nil // ls -o and wc -w write nothing
 	}
 
-	if name != "find" && name != "unzip" {
-		s.TouchFile("write", option(args, "-o", "--output", "--out", "--output-file", "--outfile"), false)
+	output := outputOf(name, args)
+	s.TouchFile("write", output, false)
+	if output != "" && s.At(output).Where == "home" {
+		s.Overwrites(output)
+	}
+
+	for _, arg := range args {
+		key, value, _ := strings.Cut(arg, "=") // --input=orders.csv
+		isLeftOut := match.Contains(key, "exclude", "ignore", "skip")
+		if strings.HasPrefix(key, "-") && value != output && !isLeftOut && !match.In(key, forPeople...) {
+			s.TouchOperand("read", value)
+		}
 	}
 
 	formats := match.HasSuffix(name, "fmt", "format") || match.In(name, "black", "isort", "prettier", "dos2unix") ||
@@ -169,6 +192,26 @@ func touchOperands(s *shell.Shell, name string, args []string) {
 			s.TouchOperand("read", op)
 		}
 	}
+}
+
+// outputOf returns the file or folder that a command names for its output, or "".
+func outputOf(name string, args []string) string {
+	switch name {
+	case "find", "unzip", "ssh", "scp", "sftp", "rsync", "mount": // -o means something else
+		return ""
+	case "pg_dump", "pg_dumpall":
+		return option(args, "-f", "--file")
+	case "uniq", "xxd":
+		ops := operands(args, "-f", "-s", "-w", "-l")
+		return last(ops[min(len(ops), 1):])
+	case "ffmpeg":
+		if has(args, "-y") { // otherwise it replaces nothing
+			return last(args)
+		}
+	}
+
+	return option(args, "--output", "--out", "--output-file", "--outfile", "--out-file", "--result-file",
+		"-out", "-output", "-o")
 }
 
 func touchDownload(s *shell.Shell, name string, args []string) {

@@ -19,7 +19,7 @@ var transparent = strings.Fields(`sh bash zsh dash eval source . env command exe
 func trackPlace(s *shell.Shell, name string, args []string) (restore func()) {
 	unplaced, opaque := s.Unplaced, s.Opaque
 
-	s.Unplaced = unplaced || opaque || s.Remote || mayLeaveProject(s, name, args)
+	s.Unplaced = unplaced || opaque || s.Remote || s.Unsettled || mayLeaveProject(s, name, args)
 	s.Opaque = !match.In(name, transparent...)
 
 	return func() {
@@ -33,6 +33,14 @@ func mayLeaveProject(s *shell.Shell, name string, args []string) bool {
 	leaves := func(word string) bool { return leavesProject(s, word) }
 	variables := s.Values(func(variable string) bool { return variable != "PATH" })
 	if slices.ContainsFunc(variables, leaves) {
+		return true
+	}
+
+	// A program's own variables, such as npm_config_prefix, may choose its folder.
+	settings := s.Values(func(variable string) bool {
+		return strings.HasPrefix(strings.ToLower(variable), name+"_") && !shell.SecretName(variable)
+	})
+	if mark.Has(strings.Join(settings, "")) || has(args, "--config-env") {
 		return true
 	}
 
@@ -53,6 +61,9 @@ func mayLeaveProject(s *shell.Shell, name string, args []string) bool {
 
 // leavesProject reports whether a word has a path that leads out of the project, as file:../other and -C/srv do.
 func leavesProject(s *shell.Shell, word string) bool {
+	if match.HasPrefix(word, "github:", "gitlab:", "bitbucket:", "git+", "git@") { // a package in another repository
+		return true
+	}
 	if strings.Contains(word, "://") && !strings.Contains(word, "file://") {
 		return false
 	}

@@ -1,6 +1,7 @@
 package shell
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strconv"
@@ -170,6 +171,8 @@ func (e *expansion) literal(value string, quoted, first bool) {
 		switch {
 		case user == "" || user == path.Base(e.s.Home()):
 			value = e.s.Home()
+		case user == "-":
+			value = cmp.Or(e.s.OldDir, mark.New(mark.Unset, "OLDPWD"))
 		case user == "+":
 			value = e.s.Dir
 		case user == "-":

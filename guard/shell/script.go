@@ -228,6 +228,7 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 			names++
 		default:
 			s.trace([]string{s.text(a.Value)}) // export $(cat .env)
+			s.Unsettled = true
 		}
 		if a.Naked && a.Name != nil && c.Args[0].Value != nil && c.Args[0].Value.Lit() == "-p" {
 			values, _ := s.lookup(a.Name.Value)

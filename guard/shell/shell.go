@@ -77,6 +77,8 @@ type Call struct {
 	Git      map[string][]string // settings and branches that the call gives to repositories
 	searches map[string][]string // see [Shell.Search]
 
+	Unsettled bool // code that the guard has not followed may have changed the shell's folder or variables
+
 	Draft    bool // the script is only written, not run
 	Cautious bool // parts that may not run change nothing
 	Branched bool // such parts changed something, so the call must be followed again with Cautious

@@ -66,6 +66,25 @@ func (s *Shell) TouchHost(address string) {
 	s.Touch(Finding{Effect: effect.Effect{Does: "read", What: "service", Where: "remote"}, Addresses: []string{address}})
 }
 
+// Locate adds addresses to the findings from the index before on that may happen on another machine.
+func (s *Shell) Locate(before int, addresses []string) {
+	if (len(s.Findings)-before)*len(addresses) > touchesMax {
+		s.exhaust()
+		return
+	}
+
+	for i := before; i < len(s.Findings); i++ {
+		finding := &s.Findings[i]
+		switch {
+		case finding.Where != "remote" && finding.Where != "unknown":
+		case len(finding.Addresses) == 0:
+			finding.Addresses = addresses
+		default:
+			finding.Addresses = slices.Concat(finding.Addresses, addresses)
+		}
+	}
+}
+
 // Placed returns the effect of a touch with its place.
 func (s *Shell) Placed(touch Finding) effect.Effect {
 	e := touch.Effect

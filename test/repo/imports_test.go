@@ -89,7 +89,8 @@ var layers = []layer{
 	{packages: "gossip/..."},
 	{packages: "p2p/...", never: "github.com/cockroachdb/...", why: "the network does not know how state is stored"},
 
-	{packages: "guard/...", only: gitleaks + "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4", never: network + "os/exec", tests: "service/hook service/govern",
+	{packages: "guard/...", only: gitleaks + "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
+		"golang.org/x/text/unicode/norm", never: network + "os/exec", tests: "service/hook service/govern",
 		why: "the guard looks only at this machine, and runs no program, because an agent may have changed its settings"},
 	{packages: "internal/... fsm/store/pebblestore"},
 	{packages: "fsm/certificate", only: "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/zeebo/blake3 golang.org/x/mod/sumdb/...",
