@@ -261,7 +261,7 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 				"openssl rand -out first 9", "git diff --output=first", "git clone https://a.dev/b link/b",
 				`ruby -e "File.write('first', 'y')"`, `python3 -c "Path('db').rename('old')"`,
 				`node -e "require('fs').renameSync('db', 'old')"`, `python3 -c "table.to_csv('first')"`,
-				`frob {"destination":"first"}`, `frob {"output_dir":"link"}`, "cd db; cd /tmp; rm -r ~-/migrations",
+				`frob {"destination":"first"}`, `export {"output_dir":"link"}`, "cd db; cd /tmp; rm -r ~-/migrations",
 			},
 			[]string{"tar xf /tmp/a.tar", "uniq first", `frob {"source":"first"}`, `frob {"directory":"."}`},
 		},
@@ -284,6 +284,7 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 			anyChange, []string{"web5"},
 			[]string{
 				`mcp__ssh__exec {"host":"web5","command":"systemctl restart nginx"}`,
+				"ssh -o HostName=web5 a touch /srv/a", "scp -oHostName=web5 a b:/srv",
 				`execute_sql {"host":"web5","sql":"insert into a values (1)"}`,
 			},
 			[]string{`mcp__ssh__exec {"host":"web5","command":"uptime"}`},
@@ -358,6 +359,10 @@ func TestLimitsHideNoLabel(t *testing.T) {
 	effects := project.effects(t, labels, "rm "+files+"; cat "+files)
 	if len(effects) != 2 || len(effects[1].Labels.Names()) != len(labels) {
 		t.Errorf("64 labeled effects became %v, want two with all labels", effects)
+	}
+
+	if !project.stops(t, anyChange, "db/migrations/", "cat "+numbered("a%d ", 600)+"; touch first") {
+		t.Error("a link after 600 other files has no label, want that of its target")
 	}
 
 	patterns := numbered("p%d ", 2000)

@@ -392,6 +392,10 @@ func (t *tool) touchTargets() {
 // touchFiles records the values of an argument whose key says that they are files or folders.
 func (t *tool) touchFiles(key, does string) {
 	words := act.Words(key)
+	if match.Any(words, "output", "out", "destination", "dest") { // also of a tool that reads something else
+		does = "write"
+	}
+
 	for _, name := range t.in.list(key) {
 		switch {
 		case match.Any(words, "path", "paths", "file", "files", "filename", "filepath", "destination", "dest"):

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/place"
 )
@@ -74,31 +75,45 @@ func (m *Matcher) expanded(file File) effect.Labels {
 	}
 	mayBeCostly := file.Guess && strings.Contains(file.Path, "**") // not worth a search of the whole project
 	if !wild || mayBeCostly {
-		return m.resolved(file, false)
+		// With shared limits, a call could hide a link behind many other files.
+		return m.resolved(m.disk.Fresh(), file, false)
 	}
 
-	matches, complete := m.disk.Glob(path.Clean(file.Path))
-	labels := m.resolved(file, !complete)
+	d := m.searchDisk(file)
+	matches, complete := d.Glob(path.Clean(file.Path))
+	labels := m.resolved(m.disk.Fresh(), file, !complete)
 	for _, match := range matches {
 		file.Path = match
-		labels = labels.Union(m.resolved(file, false))
+		labels = labels.Union(m.resolved(d, file, false))
 	}
 	return labels
 }
 
+// searchDisk returns the disk whose limits a search counts against. Reads cannot use up those of changes, nor guesses
+// those of reads.
+func (m *Matcher) searchDisk(file File) *disk.Disk {
+	switch {
+	case file.Guess:
+		return m.guesses
+	case file.Does == "read":
+		return m.reads
+	}
+	return m.disk
+}
+
 // resolved returns the labels of a path as it is written, and of the place to which its links lead.
-func (m *Matcher) resolved(file File, unexpanded bool) (labels effect.Labels) {
+func (m *Matcher) resolved(d *disk.Disk, file File, unexpanded bool) (labels effect.Labels) {
 	if file.Tree {
-		isDir, exists := m.disk.IsDir(file.Path)
+		isDir, exists := d.IsDir(file.Path)
 		file.Tree = isDir || !exists
 	}
 
 	paths := []string{path.Clean(file.Path)}
-	if entry, ok := m.disk.Resolve(file.Path); ok {
+	if entry, ok := d.Resolve(file.Path); ok {
 		paths = append(paths, entry)
 	}
 	if file.Does != "delete" { // deleting a link keeps its target
-		if content, ok := m.disk.Resolve(file.Path + "/."); ok {
+		if content, ok := d.Resolve(file.Path + "/."); ok {
 			paths = append(paths, content)
 		}
 	}

@@ -36,6 +36,8 @@ type Matcher struct {
 	disk   *disk.Disk
 	repos  *disk.Disk // for finding working trees, which only some patterns need
 
+	reads, guesses *disk.Disk // see searchDisk
+
 	trees map[string]string        // working trees by folder
 	texts map[string]effect.Labels // many effects of a command have the same text
 	files map[File]effect.Labels
@@ -55,6 +57,9 @@ func New(labels map[string][]string, places *place.Map, d *disk.Disk) *Matcher {
 		trees:  map[string]string{},
 		texts:  map[string]effect.Labels{},
 		files:  map[File]effect.Labels{},
+
+		reads:   d.Fresh(),
+		guesses: d.Fresh(),
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(labels)) {

@@ -39,6 +39,7 @@ func addressesIn(s *shell.Shell, name string, args []string) (addresses []string
 	case match.In(name, "ssh", "mosh", "autossh"):
 		addresses = []string{first(behind(args, 0, sshOptions...)), option(args, "-J")}
 		addresses = append(addresses, routedHosts(args, "-L", "-R", "-W")...)
+		addresses = append(addresses, configuredHosts(args)...)
 	case name == "socat":
 		for _, arg := range args {
 			_, address, _ := strings.Cut(arg, ":") // TCP:example.com:80
@@ -59,6 +60,18 @@ func routedHosts(args []string, options ...string) (hosts []string) {
 		route := option(args[i:min(i+2, len(args))], options...)
 		if strings.Contains(route, ":") {
 			hosts = append(hosts, strings.Split(route, ":")...)
+		}
+	}
+	return hosts
+}
+
+// configuredHosts returns the hosts in settings of ssh such as -o HostName=web5.
+func configuredHosts(args []string) (hosts []string) {
+	for _, arg := range args {
+		setting := strings.TrimPrefix(strings.ToLower(arg), "-o")
+		key, host, _ := strings.Cut(strings.Replace(setting, " ", "=", 1), "=")
+		if match.In(key, "hostname", "proxyjump") {
+			hosts = append(hosts, host)
 		}
 	}
 	return hosts
@@ -86,6 +99,10 @@ func withAlternatives(urls []string) []string {
 
 // addressOperands returns the arguments of any program that have the form of an address, or that name a host.
 func addressOperands(name string, args []string) (addresses []string) {
+	if name == "scp" {
+		addresses = configuredHosts(args)
+	}
+
 	copies := match.In(name, "scp", "rsync", "rclone")
 	for i, arg := range args {
 		if strings.ContainsAny(arg, " \n") || (i > 0 && match.In(args[i-1], forPeople...)) {
