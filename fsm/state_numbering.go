@@ -110,7 +110,7 @@ func addSerial(n *outcome.Numbering, s serial, now outcome.Time) {
 
 	// The machine has lost its counter, or has sent records to another region in between.
 	if s.series != n.Series && s.series != n.Former {
-		n.Gaps = append(n.Gaps, outcome.Gap{Series: n.Series, First: n.Highest + 1, Since: now})
+		n.Gaps = append(n.Gaps, outcome.RecordGap{Series: n.Series, First: n.Highest + 1, Since: now})
 		n.Former = n.Series
 		n.Series = s.series
 		n.Highest = 0
@@ -118,7 +118,7 @@ func addSerial(n *outcome.Numbering, s serial, now outcome.Time) {
 
 	if s.series == n.Series && s.number > n.Highest {
 		if s.number > n.Highest+1 {
-			n.Gaps = append(n.Gaps, outcome.Gap{Series: s.series, First: n.Highest + 1, Last: s.number - 1, Since: now})
+			n.Gaps = append(n.Gaps, outcome.RecordGap{Series: s.series, First: n.Highest + 1, Last: s.number - 1, Since: now})
 		}
 		n.Highest = s.number
 	} else {
@@ -136,15 +136,15 @@ func addSerial(n *outcome.Numbering, s serial, now outcome.Time) {
 }
 
 // withoutNumber removes a number from the gap that has it. That may split the gap, or close it.
-func withoutNumber(gaps []outcome.Gap, s serial) []outcome.Gap {
-	i := slices.IndexFunc(gaps, func(gap outcome.Gap) bool {
+func withoutNumber(gaps []outcome.RecordGap, s serial) []outcome.RecordGap {
+	i := slices.IndexFunc(gaps, func(gap outcome.RecordGap) bool {
 		return gap.Series == s.series && gap.First <= s.number && s.number <= gap.Last
 	})
 	if i < 0 {
 		return gaps
 	}
 
-	var rest []outcome.Gap
+	var rest []outcome.RecordGap
 	if below := gaps[i]; below.First < s.number {
 		below.Last = s.number - 1
 		rest = append(rest, below)
@@ -188,7 +188,7 @@ func (v *View) ReportedGaps(now outcome.Time, countMax int) ([]outcome.Numbering
 			return nil, err
 		}
 
-		numbering.Gaps = slices.DeleteFunc(numbering.Gaps, func(gap outcome.Gap) bool {
+		numbering.Gaps = slices.DeleteFunc(numbering.Gaps, func(gap outcome.RecordGap) bool {
 			age := now - gap.Since
 			return age < GapGraceMillis || age > GapReportedMillis
 		})

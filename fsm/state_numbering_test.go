@@ -37,7 +37,7 @@ func (n *numberer) send(want pci.Code, machine, series string, number int64, mor
 	n.want(want, n.agent.Sign("session.transition", to(session, "active", more...), head))
 }
 
-func (n *numberer) gaps(machine string) []outcome.Gap {
+func (n *numberer) gaps(machine string) []outcome.RecordGap {
 	n.t.Helper()
 	all, err := n.view().Numberings("alice", fsm.PageMax)
 	at := slices.IndexFunc(all, func(m outcome.Numbering) bool { return m.Machine == machine })
@@ -109,7 +109,7 @@ func TestCountingAnewIsAGap(t *testing.T) {
 	n.send(pci.Success, "laptop", "old", 1) // it was still in the outbox
 	n.send(pci.Success, "laptop", "new", 2)
 
-	want := []outcome.Gap{{Series: "old", First: 3, Since: outcome.Time(n.now)}}
+	want := []outcome.RecordGap{{Series: "old", First: 3, Since: outcome.Time(n.now)}}
 	if got := n.gaps("laptop"); !slices.Equal(got, want) {
 		t.Errorf("the gaps are %+v, want %+v", got, want)
 	}

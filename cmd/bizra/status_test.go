@@ -82,7 +82,8 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 			s.Unsent, s.Oldest = 3, &govern.Unsent{At: "today", Problem: "unknown\nagent"}
 		}, "3 records; the oldest is of today: unknown; agent"},
 		"records wait":           {func(s *install.Status) { s.Process, s.Unsent = 0, 3 }, "3 records, waiting for the service"},
-		"records are refused":    {func(s *install.Status) { s.Refused = 2 }, "2 records that every region would refuse; `bizra hook status` says where"},
+		"an agent is denied":     {func(s *install.Status) { s.Denied = map[string]string{"a.b": "it is revoked"} }, "all calls of a.b, because it is revoked"},
+		"records are refused":    {func(s *install.Status) { s.Refused = 2 }, "2 records that the ledger does not have in full; `bizra hook status` says where"},
 		"calls need an approval": {func(s *install.Status) { s.Waiting = 2 }, "2 calls for your approval: `bizra approvals`"},
 	} {
 		s := &install.Status{Process: 7, Log: "tail log", Governed: []string{"Claude Code"}, Region: userdir.LocalRegion}

@@ -11,11 +11,11 @@ type Numbering struct {
 	Highest int64  `json:"highest"`  // highest number of the present sequence
 	HeardAt Time   `json:"heard_at"` // when its last record arrived, by the region's clock
 
-	Gaps []Gap `json:"gaps,omitempty"` // oldest first
+	Gaps []RecordGap `json:"gaps,omitempty"` // oldest first
 }
 
-// Gap is a range of numbers whose records have not arrived, although a later one has.
-type Gap struct {
+// RecordGap is a range of numbers whose records have not arrived, although a later one has.
+type RecordGap struct {
 	_      struct{} `cbor:",toarray"`
 	Series string   `json:"series"`
 	First  int64    `json:"first"`
