@@ -221,8 +221,10 @@ func (g *Governor) registrationProblem(agentID, public string, registered client
 	register := "an operator must run `bizra agent register --node URL --operator-key FILE --owner OWNER --agent " +
 		agentID + "=" + public + "`"
 	replaceKey := "delete " + g.KeyPath(agentID)
-	if g.keys[agentID] != nil {
+	if inContainer := g.keys[agentID] != nil; inContainer {
 		replaceKey = "make a new key with `bizra keygen`"
+	} else {
+		register += "; `bizra join` prints one command for all agents of this machine"
 	}
 
 	unknown := registered.AgentID == ""
