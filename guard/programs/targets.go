@@ -115,7 +115,8 @@ func addressOperands(name string, args []string) (addresses []string) {
 		login, _, hasColon := strings.Cut(arg, ":")
 		registry, _, hasSlash := strings.Cut(arg, "/") // docker pull example.com/app
 		isPackage := hasSlash && strings.Index(registry, ".") > 0 && match.In(name, "docker", "podman", "go")
-		if strings.Contains(arg, "://") || isPackage || (hasColon && (copies || strings.Contains(login, "@"))) {
+		isRemotePath := hasColon && (copies || strings.Contains(login, "@"))
+		if strings.Contains(arg, "://") || isPackage || isRemotePath {
 			addresses = append(addresses, arg)
 		}
 	}

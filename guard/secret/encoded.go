@@ -227,7 +227,9 @@ func dumps(text string) iter.Seq2[span, []byte] {
 				if file != nil && !yield(block, file) {
 					return
 				}
-				block.start, file, hasOffsets = at+1, nil, offset != ""
+				block.start = at + 1
+				file = nil
+				hasOffsets = offset != ""
 			}
 			file = append(file, row...)
 			block.end = end

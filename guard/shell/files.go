@@ -173,7 +173,8 @@ func (s *Shell) Overwrites(name string) {
 // mayExistUnseen reports whether a file is on a drive or share that the guard cannot look at.
 func (s *Shell) mayExistUnseen(p string) bool {
 	onDrive := match.HasPrefix(p, "/media/", "/mnt/", "/run/media/", "/Volumes/") && !place.Under(p, s.Project())
-	if !onDrive || s.Remote || path.Ext(p) == "" || mark.Has(p) || strings.Contains(p, "*") {
+	namesOneFile := path.Ext(p) != "" && !mark.Has(p) && !strings.Contains(p, "*")
+	if !onDrive || s.Remote || !namesOneFile {
 		return false
 	}
 

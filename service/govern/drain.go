@@ -69,7 +69,7 @@ type submitter struct {
 	lanes  map[string]*lane        // sessions with waiting items
 	paused map[string]*pausedError // pauses that this attempt has begun, by agent; "" is for all
 
-	recorded map[string]bool // agents of which this round has finished an item
+	recorded map[string]bool // by agent: this round has finished one of its items
 }
 
 func (g *Governor) newSubmitter(force bool) *submitter {

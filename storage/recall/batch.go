@@ -52,7 +52,9 @@ func (b *batch) record(id string, index, count int64) (*fsm.Memory, string, erro
 		return rec, "", err
 	}
 	if index < b.from || index >= b.to {
-		b.from, b.to, b.texts = index, index+count, map[textKey]string{}
+		b.from = index
+		b.to = index + count
+		b.texts = map[textKey]string{}
 		records, _, err := b.source.TextsFrom(b.from, b.to-1, math.MaxInt64)
 		if err != nil {
 			return nil, "", err
