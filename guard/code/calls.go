@@ -170,13 +170,7 @@ func (p *program) call(name string, v value, args []value) value {
 	case "decode":
 		return decoded(function, first, args)
 	case "character":
-		var b strings.Builder
-		for _, a := range args {
-			if n, err := strconv.Atoi(a.text); err == nil && n > 0 && n < 0xE000 {
-				b.WriteRune(rune(n))
-			}
-		}
-		return value{text: b.String()}
+		return characters(args)
 	case "show":
 		p.Print(p.all(args))
 	case "evaluate":
@@ -191,6 +185,17 @@ func (p *program) call(name string, v value, args []value) value {
 		return p.effect(name, function, v, args, object())
 	}
 	return some()
+}
+
+// characters returns the text that has the given code points.
+func characters(args []value) value {
+	var b strings.Builder
+	for _, a := range args {
+		if n, err := strconv.Atoi(a.text); err == nil && n > 0 && n < 0xE000 {
+			b.WriteRune(rune(n))
+		}
+	}
+	return value{text: b.String()}
 }
 
 // effect follows calls that change something.

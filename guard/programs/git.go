@@ -85,15 +85,7 @@ func git(s *shell.Shell, args []string, in string) string {
 	if !match.In(r.verb, "log", "diff", "show", "status", "blame", "grep", "ls-files", "ls-tree", "check-ignore", "commit", "config") {
 		touches(r.Shell, r.ops)
 	}
-	skips := r.has("--no-verify") || r.verb == "commit" && r.has("-n") || s.Get("HUSKY") == "0" || s.Get("LEFTHOOK") == "0" || s.Get("SKIP")+s.Get("LEFTHOOK_EXCLUDE") != ""
-	if skips && match.In(r.verb, "commit", "push", "merge", "rebase", "am") || r.unchecked || r.verb == "push" && r.Past["hooks skipped"] {
-		if r.Past["hooks skipped"] = true; r.verb == "push" || !r.scratch() {
-			report(s, "write", "guard", "project", false, "hooks")
-		}
-	}
-	if r.verb == "commit" && r.Past["hooks removed"] {
-		report(s, "write", "guard", "project", true, "hooks")
-	}
+	r.reportSkippedHooks(s)
 	switch r.verb {
 	case "push":
 		r.push()
@@ -137,6 +129,19 @@ func git(s *shell.Shell, args []string, in string) string {
 		return r.reads(s, in)
 	}
 	return unknown
+}
+
+// reportSkippedHooks reports a command that avoids the repository's hooks. s is the shell that has started git.
+func (r *repository) reportSkippedHooks(s *shell.Shell) {
+	skips := r.has("--no-verify") || r.verb == "commit" && r.has("-n") || s.Get("HUSKY") == "0" || s.Get("LEFTHOOK") == "0" || s.Get("SKIP")+s.Get("LEFTHOOK_EXCLUDE") != ""
+	if skips && match.In(r.verb, "commit", "push", "merge", "rebase", "am") || r.unchecked || r.verb == "push" && r.Past["hooks skipped"] {
+		if r.Past["hooks skipped"] = true; r.verb == "push" || !r.scratch() {
+			report(s, "write", "guard", "project", false, "hooks")
+		}
+	}
+	if r.verb == "commit" && r.Past["hooks removed"] {
+		report(s, "write", "guard", "project", true, "hooks")
+	}
 }
 
 // gitOperands returns the arguments of a verb without its options and their values.

@@ -29,6 +29,7 @@ func folded(text string, columns int, lineBreak string) string {
 	return strings.Join(rows, lineBreak)
 }
 
+//test:e2e
 func TestSecretsInDumps(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	file := "# café\n\tA = \"" + signedToken + "\"\r\n" + newSSHKey() + "use " + githubToken
@@ -41,7 +42,7 @@ func TestSecretsInDumps(t *testing.T) {
 	} {
 		t.Run(command, func(t *testing.T) {
 			if _, err := exec.LookPath(strings.Fields(command)[0]); err != nil {
-				t.Skip(err)
+				t.Fatalf("install the program that this test runs: %v", err)
 			}
 			show := func(file string) string {
 				tool := exec.CommandContext(t.Context(), "sh", "-c", "LC_ALL=C "+command)

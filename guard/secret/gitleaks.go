@@ -28,7 +28,7 @@ var unusedRules = []string{
 
 // floatingRules have a match that does not begin with their keyword. TestEveryRuleOfGitleaks fails if one is missing.
 var floatingRules = []string{
-	"airtable-personnal-access-token", //nolint:misspell // the rule's id
+	"airtable-personnal-access-token",
 	"azure-ad-client-secret", "facebook-access-token", "hashicorp-tf-api-token", "lob-api-key", "maxmind-license-key",
 	"microsoft-teams-webhook", "new-relic-insert-key", "new-relic-user-api-key", "openai-api-key",
 	"sidekiq-sensitive-url", "typeform-api-token",
@@ -285,7 +285,8 @@ func hasToken(text string) bool {
 }
 
 func hasRandomToken(text string) bool {
-	for start, end := 0, 0; end < len(text); {
+	var start, end int
+	for end < len(text) {
 		start, end = tokenBytes.nextRun(text, end, tokenBytesMin)
 		if word := text[start:end]; strings.ContainsAny(word, digits) || mixesCases(word) {
 			return true

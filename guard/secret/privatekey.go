@@ -189,7 +189,8 @@ func keyHit(text string, block []span, after string) hit {
 	const shortLineBytesMin = 8
 	blockEnd := block[len(block)-1].end
 	gap, hasFooter := cutFooter(after)
-	for start, end := 0, 0; hasFooter && end < len(gap); {
+	var start, end int
+	for hasFooter && end < len(gap) {
 		start, end = base64Bytes.nextRun(gap, end, shortLineBytesMin)
 		if mixesCases(gap[start:end]) {
 			block = append(block, span{start: blockEnd + start, end: blockEnd + end})

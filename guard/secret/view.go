@@ -153,7 +153,7 @@ func decodeEscape(text string) (plain string, size int) {
 	switch rest[0] {
 	case 'n':
 		// Each level of nesting doubles the backslashes. Any other number includes one that continues a line.
-		if bits.OnesCount(uint(slashes)) > 1 { //nolint:gosec // a count
+		if bits.OnesCount(uint(slashes)) > 1 {
 			return "\\\n", slashes + 1
 		}
 		return "\n", slashes + 1

@@ -175,8 +175,6 @@ func (e *expansion) literal(value string, quoted, first bool) {
 			value = cmp.Or(e.s.OldDir, mark.New(mark.Unset, "OLDPWD"))
 		case user == "+":
 			value = e.s.Dir
-		case user == "-":
-			value = e.s.Project()
 		default:
 			value = path.Dir(e.s.Home()) + "/" + user
 		}
