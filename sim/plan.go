@@ -157,6 +157,11 @@ const (
 	swarmLiveness                    = 3 * time.Minute
 )
 
+// SeedCaveat tells the reader of a failed random run how much its seed repeats.
+const SeedCaveat = `With the same version, a seed gives the same federation, workload and faults.
+The order of goroutines varies, so a failure may need several tries. Only bizra-sim-repeatable repeats
+its runs exactly: see "Repeat a simulation" in CONTRIBUTING.md.`
+
 // Swarm draws a random plan: a federation, its workload, and faults of every kind. At most as many regions lie
 // as a quorum can do without. Equal seeds give equal plans.
 func Swarm(seed uint64) (Plan, error) {

@@ -155,7 +155,12 @@ func (r *run) found(ctx context.Context) (err error) {
 		return err
 	}
 	cfg.Latency = r.places.OneWay
-	cfg.Tap = func(_, _ peer.ID, proto protocol.ID, data []byte) { r.measure.traffic.tap(proto, data) }
+	cfg.Tap = func(from, to peer.ID, proto protocol.ID, data []byte) {
+		r.measure.traffic.tap(proto, data)
+		if r.plan.Config.Tap != nil {
+			r.plan.Config.Tap(from, to, proto, data)
+		}
+	}
 	cfg.Change = func(d *federation.Document) {
 		governed(d)
 		r.plan.Config.Change(d)

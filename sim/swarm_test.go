@@ -26,7 +26,10 @@ func TestSwarm(t *testing.T) {
 	for i := range runs {
 		seed := seed + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Logf("BIZRA_SEED=%d", seed)
+			// The test's own log is lost if a node panics or the test times out.
+			fmt.Fprintf(os.Stderr, "To repeat this plan: BIZRA_SEED=%d go test ./sim -count=1 -run '^TestSwarm$'\n", seed)
+			t.Log(SeedCaveat)
+
 			plan, err := Swarm(seed)
 			if err != nil {
 				t.Fatal(err)

@@ -60,6 +60,9 @@ func (s *settings) arguments() []string {
 // repeat runs the plan several times with consecutive seeds, and shows how much the figures vary. The table and the HTML file describe the
 // first run that went wrong, or else the first one. The CSV file has all of them.
 func (s *settings) repeat(cmd *cobra.Command) (err error) {
+	var failedSeeds []uint64
+	defer func() { err = s.withCommands(err, failedSeeds...) }()
+
 	var reports []*report.Report
 	one := *s
 	for i := 0; i < s.runs && err == nil; i++ {
@@ -68,6 +71,9 @@ func (s *settings) repeat(cmd *cobra.Command) (err error) {
 		if rep, err = one.child(cmd); rep != nil {
 			reports = append(reports, rep)
 			s.notef(cmd, "run %d of %d, seed %d: %.1f s, %d promises broken", i+1, s.runs, one.seed, rep.WallSeconds, rep.Violations)
+		}
+		if rep == nil || !rep.OK() {
+			failedSeeds = append(failedSeeds, one.seed)
 		}
 	}
 	if len(reports) == 0 {

@@ -29,10 +29,18 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 	if nodes := plan.NodesAlive(); nodes >= nodesSlow {
 		s.notef(cmd, "Simulating %d nodes takes minutes and gigabytes of memory; --nodes 400 takes seconds.\nCtrl-C ends the run and prints the results so far.", nodes)
 	}
+
+	endTrace, err := s.startTrace(&plan)
+	if err != nil {
+		return nil, err
+	}
+	s.announceSwarm(cmd)
+
 	bar := newBar(cmd.ErrOrStderr())
 	dog := sim.NewWatchdog(s.stall, func(dump []byte) {
 		// A synctest bubble in which time has stopped cannot be ended in any other way.
-		fmt.Fprintf(cmd.ErrOrStderr(), "\nbizra-sim: virtual time has not advanced for %v; these goroutines wait:\n%s\n", s.stall, dump)
+		stalled := fmt.Errorf("virtual time has not advanced for %v; these goroutines wait:\n%s", s.stall, dump)
+		fmt.Fprintf(cmd.ErrOrStderr(), "\nbizra-sim: %v\n", s.withCommands(stalled, s.seed))
 		os.Exit(exitFailure)
 	})
 	defer dog.Stop()
@@ -46,7 +54,7 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 		_ = profiles.Saw(p.Phase) // End returns the error
 	})
 	bar.clear()
-	return rep, errors.Join(err, profiles.End())
+	return rep, errors.Join(err, profiles.End(), endTrace())
 }
 
 // lineInterval is the time between two progress lines if the output is not a terminal.

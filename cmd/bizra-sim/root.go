@@ -103,7 +103,8 @@ func (s *settings) simulate(cmd *cobra.Command) error {
 	if rep == nil {
 		return err
 	}
-	return cmp.Or(errors.Join(err, s.print(cmd, rep, rep.Table), s.files(cmd, rep, rep)), held(rep))
+	err = cmp.Or(errors.Join(err, s.print(cmd, rep, rep.Table), s.files(cmd, rep, rep)), held(rep))
+	return s.withCommands(err, s.seed)
 }
 
 // held returns errNotHeld unless every run was completed without a violation.

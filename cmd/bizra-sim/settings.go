@@ -33,7 +33,7 @@ type settings struct {
 	json                   bool
 	csv, html              string
 	stall                  time.Duration
-	profile                string
+	profile, trace         string
 }
 
 func (s *settings) flags(cmd *cobra.Command) {
@@ -58,6 +58,7 @@ func (s *settings) flags(cmd *cobra.Command) {
 	f.StringVar(&s.csv, "csv", "", "write the figures to this `file`")
 	f.StringVar(&s.html, "html", "bizra-sim.html", "write a report with plots to this `file`; empty to disable")
 	f.StringVar(&s.profile, "profile", "", "write CPU, heap and goroutine profiles to files with this `prefix`")
+	f.StringVar(&s.trace, "trace", "", "list every write to the network in this `file`")
 	f.DurationVar(&s.stall, "stall", stallDefault, "exit if virtual time does not advance for this long")
 }
 
@@ -88,6 +89,8 @@ func (s *settings) check() error {
 		return usagef("--share and --out need each other")
 	case s.out+s.replay != "" && (s.scenario == "" || s.runs > 1 || s.out != "" && s.replay != ""):
 		return usagef("use either --share or --replay, with --scenario tree and without --runs")
+	case s.trace != "" && s.runs > 1:
+		return usagef("--trace records one run; remove --runs")
 	case s.stall <= 0:
 		return usagef("--stall %v: it must be positive", s.stall)
 	}
