@@ -21,7 +21,7 @@ const (
 	topicsMax            = 512       // topics that a node joins: the votes of each region, and its own topics
 	peersMax             = 4096      // peers with a record
 	peerRecordTTL        = time.Hour // since the peer's last message
-	streamsMax           = 2048
+	streamsMax           = peersMax
 	streamsPerPeerMax    = 4               // one is in use, the others are being replaced
 	admitWithin          = 5 * time.Second // how long a stream waits for its peer to present an invitation
 	peerBytesPerSecond   = 2 << 20
@@ -51,8 +51,8 @@ const (
 	voterHeartbeat       = time.Second
 	memberHeartbeat      = 5 * time.Second // saves traffic; a member asks later for messages that its voter did not relay
 	historyTime          = 5 * time.Second // how long messages can be requested after they were offered
-	voterMeshDegree      = 128             // room for all members of the region, so that they need not ask for messages
-	memberMeshDegree     = 2               // a voter and a neighbour; missed messages are requested
+	voterMeshDegree      = peersMax        // a voter relays to every peer that may be in its mesh
+	memberMeshDegree     = 2               // neighbors that a member adds to its mesh if that is empty
 	silenceMin           = 90 * time.Second
 	silenceWithLinkTimes = 3 // a node with a connection to another region waits this many times longer
 )
@@ -67,8 +67,8 @@ const (
 	digestIntervalMin  = 30 * time.Second
 	fullRateRegions    = 25 // up to this many regions publish digests every digestIntervalMin
 	checkpointInterval = time.Second
-	regionNodes        = 100
-	patternsPerSecond  = 4 // in the whole federation
+	regionNodes        = 2000 // they send at the full rate until a roster tells them the size of their region
+	patternsPerSecond  = 4    // in the whole federation
 )
 
 // DigestInterval returns the interval between a region's digests in a federation of n regions. Above 25 regions it grows
@@ -137,7 +137,7 @@ type Config struct {
 }
 
 // defences names the defences that a test can switch off, to show that an attack then succeeds.
-type defences struct{ scoring, breaker, rates, peerFilter, results, relayLimits, voterMesh bool }
+type defences struct{ scoring, breaker, rates, peerFilter, results, relayLimits bool }
 
 func (c Config) withDefaults() Config {
 	if c.Share == nil {
@@ -153,9 +153,10 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-func (c *Config) meshDegree() int {
-	if c.Voter && !c.off.voterMesh {
-		return voterMeshDegree
+// deliveryShares returns the number of peers that are expected to share the first deliveries to this node.
+func (c *Config) deliveryShares() int {
+	if c.Voter {
+		return voterDeliveryShares
 	}
 	return memberMeshDegree
 }

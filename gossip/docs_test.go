@@ -42,6 +42,7 @@ func gossipLimitsTable() string {
 		{"message IDs offered by one peer (IHAVE)", fmt.Sprintf("%d a second, burst %d; at most %d from %d control messages are requested per heartbeat", ihaveIDsPerSecond, controlBurstSeconds*ihaveIDsPerSecond, ihaveLengthMax, ihaveMessagesMax)},
 		{"message IDs requested by one peer (IWANT)", fmt.Sprintf("%d a second, burst %d; each at most three times", iwantIDsPerSecond, controlBurstSeconds*iwantIDsPerSecond)},
 		{"grafts, prunes and subscription changes of one peer", fmt.Sprintf("%d a second, burst %d; %d subscriptions in one RPC", graftsPerSecond, 4*subscriptionsMax, subscriptionsMax)},
+		{"heartbeats from a member, which relays none", fmt.Sprintf("%d a second, burst %d", ratePerSecondMin, burstSeconds*ratePerSecondMin)},
 		{"incoming gossip streams", fmt.Sprintf("%d, of one peer %d", streamsMax, streamsPerPeerMax)},
 		{"time for a stranger to present an invitation after opening one", admitWithin},
 		{"topics that a node uses", topicsMax},
@@ -131,7 +132,7 @@ func TestScoresMatchTheDocument(t *testing.T) {
 			// A peer that constantly delivers its share of the expected messages.
 			counter := 0.0
 			for range 1000 {
-				counter = min(p.FirstMessageDeliveriesCap, counter*p.FirstMessageDeliveriesDecay+cfg.expected(k)*decayInterval.Seconds()/float64(cfg.meshDegree()))
+				counter = min(p.FirstMessageDeliveriesCap, counter*p.FirstMessageDeliveriesDecay+cfg.expected(k)*decayInterval.Seconds()/float64(cfg.deliveryShares()))
 			}
 			if worth := counter * p.FirstMessageDeliveriesWeight; worth > firstDeliveriesWorth || cfg.expected(k) > 1 && worth < 0.9*firstDeliveriesWorth {
 				t.Errorf("%d regions, %v: a share is worth %.2f, want %v", regions, k, worth, firstDeliveriesWorth)

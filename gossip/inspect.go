@@ -11,6 +11,8 @@ import (
 	pb "github.com/libp2p/go-libp2p-pubsub/pb"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
+
+	"github.com/bizra/bizra/p2p"
 )
 
 var (
@@ -24,6 +26,7 @@ var (
 func (r *Router) inspect(from peer.ID, rpc *pubsub.RPC) error {
 	now := time.Now()
 	sender := r.affiliation(from)
+	joinsMesh := len(rpc.Subscriptions) > 0 && r.isVoterLink(sender)
 	r.peers.mu.Lock()
 	defer r.peers.mu.Unlock()
 	p := r.recordFor(from, now)
@@ -37,7 +40,41 @@ func (r *Router) inspect(from peer.ID, rpc *pubsub.RPC) error {
 	}
 	r.inspectMessages(p, sender, rpc, now)
 	r.inspectControl(p, rpc, now)
+	if joinsMesh {
+		graftSubscriptions(rpc)
+	}
 	return nil
+}
+
+// isVoterLink reports whether this node and the peer are a voter and a member of one region, in either order.
+func (r *Router) isVoterLink(other affiliation) bool {
+	return other.Role >= p2p.Member && other.voter != r.affiliation(r.host.ID()).voter
+}
+
+// graftSubscriptions makes each subscription count as a request to join the topic's mesh. GossipSub still checks the
+// peer's rights and score.
+//
+// By itself, GossipSub adds peers only at a heartbeat and only to a mesh that is too small, whatever their roles. The
+// size is fixed at the start, so a member that has become a voter would not add its own members.
+func graftSubscriptions(rpc *pubsub.RPC) {
+	if rpc.Control == nil {
+		rpc.Control = &pb.ControlMessage{}
+	}
+
+	for _, subscription := range rpc.Subscriptions {
+		if subscription.GetSubscribe() {
+			rpc.Control.Graft = append(rpc.Control.Graft, &pb.ControlGraft{TopicID: subscription.Topicid})
+		}
+	}
+}
+
+// messageBucket returns the rate limit that a message counts against.
+func messageBucket(kind Kind, sender affiliation) int {
+	// A voter relays the heartbeats of a whole region. At that rate, one member could displace all others.
+	if kind == Members && !sender.voter {
+		return ownHeartbeatBucket
+	}
+	return int(kind)
 }
 
 func (r *Router) inspectMessages(p *peerRecord, sender affiliation, rpc *pubsub.RPC, now time.Time) {
@@ -48,7 +85,7 @@ func (r *Router) inspectMessages(p *peerRecord, sender affiliation, rpc *pubsub.
 		case !ok || !sender.maySend(topic):
 			p.offend(trespass, 1)
 			r.metrics.dropped.WithLabelValues("trespass").Inc()
-		case !r.allow(p, int(topic.Kind), now, 1):
+		case !r.allow(p, messageBucket(topic.Kind, sender), now, 1):
 			p.offend(spam, 1)
 			r.metrics.dropped.WithLabelValues("rate").Inc()
 		default:
@@ -110,6 +147,8 @@ func (c *Config) rateLimit(bucket int) (perSecond float64, burst int) {
 		return iwantIDsPerSecond, controlBurstSeconds * iwantIDsPerSecond
 	case graftBucket:
 		return graftsPerSecond, 4 * subscriptionsMax
+	case ownHeartbeatBucket:
+		return ratePerSecondMin, burstSeconds * ratePerSecondMin
 	default:
 		perSecond = max(ratePerSecondMin, rateMargin*c.expected(Kind(bucket))) //nolint:gosec // the first buckets are the kinds
 		return perSecond, int(burstSeconds * perSecond)

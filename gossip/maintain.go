@@ -2,7 +2,6 @@ package gossip
 
 import (
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/event"
@@ -22,6 +21,7 @@ func (r *Router) maintain() time.Duration {
 	if r.samples++; r.samples%updateTopicsEvery == 0 {
 		r.updateTopics()
 	}
+	r.reconnectGossip()
 	r.checkIsolation(now)
 	r.outbox.expire(now)
 	r.scheduleRepeats()
@@ -73,7 +73,6 @@ func (r *Router) updateTopics() {
 		r.resetStreams(p)
 	}
 	r.resetTrespassers()
-	r.reconnectGossip()
 }
 
 // resetTrespassers resets the streams of peers that subscribe to a topic which they may no longer receive.
@@ -96,9 +95,8 @@ func (r *Router) resetTrespassers() {
 // reconnectGossip makes GossipSub try again to open streams to connected peers. It gives up on a peer that refuses four
 // times, which happens when this node connects before the peer knows its invitation.
 func (r *Router) reconnectGossip() {
-	active := r.pubsub.ListPeers("")
 	for _, p := range r.host.Network().Peers() {
-		if r.access.Role(p) < p2p.Foreign || slices.Contains(active, p) {
+		if r.outbound.of(p) != nil || r.access.Role(p) < p2p.Foreign {
 			continue
 		}
 		if supported, err := r.host.Peerstore().SupportsProtocols(p, p2p.ProtocolGossip); err == nil && len(supported) > 0 {

@@ -67,6 +67,7 @@ const (
 	ihaveBucket = int(kinds) + iota
 	iwantBucket
 	graftBucket
+	ownHeartbeatBucket // replaces the bucket of Members for a peer that does not vote
 	bucketsCount
 )
 

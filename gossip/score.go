@@ -25,6 +25,7 @@ const (
 
 	firstDeliveriesWorth     = 1.0 // score of a peer that delivers its share of new messages
 	firstDeliveriesSharesMax = 3
+	voterDeliveryShares      = 128 // about one for each region of a large federation
 	firstDeliveriesTTL       = 100 * time.Second
 	decayInterval            = 10 * time.Second
 
@@ -34,7 +35,7 @@ const (
 	behaviourFree    = 6 // offences of GossipSub's protocol that cost nothing
 	behaviourTTL     = 10 * time.Minute
 	retainScore      = time.Hour
-	lazyPeersPerBeat = 2 // peers outside the mesh that are offered message IDs at each heartbeat
+	lazyPeersPerBeat = 2 // peers outside a voter's mesh that are offered message IDs at each heartbeat
 )
 
 func (r *Router) scoreParams() *pubsub.PeerScoreParams {
@@ -77,7 +78,7 @@ func decayIn(d time.Duration) float64 {
 func (c *Config) topicScore(k Kind) *pubsub.TopicScoreParams {
 	decay := decayIn(firstDeliveriesTTL)
 	// A counter that grows by n before each decay converges to n/(1−decay).
-	share := max(1, c.expected(k)*decayInterval.Seconds()/float64(c.meshDegree())/(1-decay))
+	share := max(1, c.expected(k)*decayInterval.Seconds()/float64(c.deliveryShares())/(1-decay))
 	return &pubsub.TopicScoreParams{
 		TopicWeight:      1,
 		TimeInMeshWeight: timeInMeshWeight, TimeInMeshQuantum: timeInMeshQuantum, TimeInMeshCap: timeInMeshCap,
@@ -89,12 +90,23 @@ func (c *Config) topicScore(k Kind) *pubsub.TopicScoreParams {
 // meshParams returns GossipSub's default parameters with other mesh sizes, limits against floods, and no peer exchange.
 func (c *Config) meshParams() pubsub.GossipSubParams {
 	p := pubsub.DefaultGossipSubParams()
-	degree := c.meshDegree()
-	p.D, p.Dlo, p.Dhi = degree, degree-1, 2*degree
-	p.Dout, p.Dscore = min(1, degree/2-1), min(2, degree/2)
-	// Nearly all peers outside a voter's mesh are voters of other regions, which ignore offers (inMesh). GossipSub would
-	// by default offer to a quarter of them.
-	p.Dlazy, p.GossipFactor = lazyPeersPerBeat, 0
+
+	// No mesh is ever too large, because package p2p limits the connections. GossipSub would shrink a mesh at
+	// random, and so could part a member from its voter for a minute.
+	p.Dhi = peersMax + 1
+	p.Dout = 0
+	p.GossipFactor = 0
+	if c.Voter {
+		p.D = voterMeshDegree
+		// Nearly all peers outside a voter's mesh are voters of other regions, which ignore offers (inMesh).
+		p.Dlazy = lazyPeersPerBeat
+	} else {
+		p.D = memberMeshDegree
+		// A message is offered only once, and any neighbor may be the one whose voter has failed.
+		p.Dlazy = peersMax
+	}
+	p.Dlo = p.D - 1
+
 	// A node receives few copies of a certificate, and telling every peer to send no more takes as many messages.
 	p.IDontWantMessageThreshold = Certificates.rule().bytesMax
 	p.HeartbeatInterval = c.heartbeat

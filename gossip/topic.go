@@ -25,6 +25,9 @@ const (
 	kinds
 )
 
+// PatternBytesMax limits a payload of [Patterns].
+const PatternBytesMax = 48 << 10
+
 // rule describes a kind of topics.
 type rule struct {
 	name      string
@@ -46,7 +49,7 @@ var rules = [kinds]rule{
 	// A note with 149 signature lines of at most 200 bytes.
 	Certificates: {name: "certificates", bytesMax: 32 << 10, regionalMesh: true, subscribers: "every node", carries: "checkpoints with a quorum of cosignatures"},
 	// An envelope.
-	Patterns: {name: "patterns", bytesMax: 48 << 10, regionalMesh: true, subscribers: "every node", carries: "committed patterns, and summaries of them"},
+	Patterns: {name: "patterns", bytesMax: PatternBytesMax, regionalMesh: true, subscribers: "every node", carries: "committed patterns, and summaries of them"},
 	Members:  {name: "members", perRegion: true, bytesMax: 1 << 10, subscribers: "voters of that region; its nodes may publish", carries: "heartbeats"},
 	Roster:   {name: "roster", perRegion: true, bytesMax: 48 << 10, subscribers: "nodes of that region", carries: "liveness of the region's nodes, and a summary of the other regions"},
 	Digests:  {name: "digests", bytesMax: 32 << 10, regionalMesh: true, subscribers: "voters of all regions", carries: "liveness of a region's nodes"},

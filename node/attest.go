@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -148,7 +147,8 @@ const (
 	certificatesInterval = 30 * time.Second
 )
 
-// startCertificatePoll regularly fetches certificates that gossip has lost, and compares a member's ledger with the region's.
+// startCertificatePoll regularly fetches certificates and patterns that gossip has lost, and compares a member's
+// ledger with the region's.
 func (n *Node) startCertificatePoll() {
 	fetcher := &certcache.Fetcher{Cache: n.certificates, Host: n.host, Document: n.Document, Open: n.cfg.Memo.OpenStatement,
 		OnCertificate: func(cert attest.NewCertificate, message []byte) {
@@ -157,13 +157,17 @@ func (n *Node) startCertificatePoll() {
 			}
 			n.certificateReceived(cert)
 		}}
-	n.certificatesTask.Start(certificatesDelay, func() time.Duration {
-		connected := slices.DeleteFunc(n.peers.Region(), func(p peer.ID) bool { return !n.connected(p) }) // certificates do not justify a new connection
-		if err := fetcher.Fetch(n.ctx, connected); err != nil {
+	patternFetcher := &patterns.Fetcher{Store: n.patterns, Host: n.host, Access: n.access}
+	// The delay varies, because a voter cannot answer all its members at once.
+	n.certificatesTask.Start(periodic.Vary(certificatesDelay), func() time.Duration {
+		if err := fetcher.Fetch(n.ctx, n.peers.Sources()); err != nil {
 			n.log.Debug("no certificates received", "error", err)
 		}
 		if err := n.compareWithRegion(n.ctx); err != nil {
 			n.log.Debug("this member's ledger was not confirmed", "error", err)
+		}
+		if err := patternFetcher.Fetch(n.ctx, n.peers.Sources()); err != nil {
+			n.log.Debug("no patterns received", "error", err)
 		}
 		return periodic.Vary(certificatesInterval)
 	})
@@ -223,6 +227,7 @@ func (n *Node) startGossip() (err error) {
 	n.liveness.Start()
 	n.patterns.Start()
 	n.closers.Add(n.patterns.Close)
+	n.closers.Add(n.patterns.Serve(n.host, n.access).Close)
 	return nil
 }
 

@@ -70,6 +70,7 @@ func Rules() []Rule {
 		{ProtocolStatus, region, "the nodes of a region compare clocks, progress and seals"},
 		{ProtocolRead, region, "a node asks the leader which log index a linearizable read needs"},
 		{ProtocolCertificates, region, "a member fetches certificates that gossip did not deliver"},
+		{ProtocolPatterns, []Role{Foreign, Member, Voter}, "a node fetches patterns that gossip did not deliver"},
 		{ProtocolAnchors, region, "a node fetches the region's chain of anchors from a voter, and a voter from the leader"},
 		{ProtocolGossip, []Role{Foreign, Member, Voter}, "checkpoints, certificates and other messages for all nodes; package gossip decides who may send what"},
 		{ProtocolKeys, []Role{Voter}, "a voter sends the region's keys to a new voter; they are never sent on request"},

@@ -68,7 +68,7 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 		a := c.access(t, nil)
 		elapse(2 * time.Minute)
 		// This list is not derived from Rules, so that the test notices changes of the rules.
-		const all = "raft submit http entries join status keys read gossip certificates anchors"
+		const all = "raft submit http entries join status keys read gossip certificates patterns anchors"
 		expect := map[string]struct {
 			role   Role
 			allow  string
@@ -76,12 +76,12 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 		}{
 			"listed voter":                   {Voter, all, ErrOwnRegion},
 			"voter that is not listed":       {Voter, all, ErrOwnRegion},
-			"listed, removed from Raft":      {Member, "submit http entries join status read gossip certificates anchors", ErrNotVoter},
-			"Raft non-voter, not listed":     {Member, "submit http entries join status read gossip certificates anchors", ErrNotVoter},
-			"invited member":                 {Member, "submit http entries join status read gossip certificates anchors", ErrNotVoter},
+			"listed, removed from Raft":      {Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter},
+			"Raft non-voter, not listed":     {Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter},
+			"invited member":                 {Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter},
 			"member, invitation expired":     {Stranger, "join", ErrInvitationExpired},
-			"listed voter of another region": {Foreign, "join entries attest gossip", ErrForeignRegion},
-			"voter by another's ledger":      {Foreign, "join entries attest gossip", ErrForeignRegion},
+			"listed voter of another region": {Foreign, "join entries attest gossip patterns", ErrForeignRegion},
+			"voter by another's ledger":      {Foreign, "join entries attest gossip patterns", ErrForeignRegion},
 			"registered agent":               {Client, "join submit http", ErrClient},
 			"unknown key":                    {Stranger, "join", ErrStranger},
 		}
@@ -112,8 +112,8 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 				t.Errorf("%s speaking an unknown protocol: %v", name, err)
 			}
 		}
-		if asked != 10*12 {
-			t.Errorf("asked %d combinations, want 120", asked)
+		if asked != 10*13 {
+			t.Errorf("asked %d combinations, want 130", asked)
 		}
 	})
 }

@@ -22,8 +22,8 @@ import (
 
 // Limits of the address book.
 const (
-	BookPeersMax  = 1024
-	BookBytesMax  = 4 << 20
+	BookPeersMax  = AdmissionsMax + 1024 // a voter remembers all members, and the voters of all regions
+	BookBytesMax  = BookPeersMax * (4 << 10)
 	bookVersion   = 1
 	bookDepthMax  = 5
 	peerIDTextMax = 128

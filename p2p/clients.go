@@ -17,6 +17,7 @@ const (
 	connsSpare        = 64               // that clients leave free: a node that connects needs one before it can say who it is
 	connsSpareAddress = 16               // the same for each address
 	clientConnsMin    = 16               // that clients get however many nodes are connected
+	clientConnsMax    = 320              // that clients get however few nodes are connected
 	clientGrace       = time.Second      // in which a new client can open its first stream
 	clientTurn        = 30 * time.Second // after which even a client with open streams must make room
 )
@@ -81,6 +82,7 @@ func (l *ClientLimiter) sweep() time.Duration {
 	clients := slices.Clone(l.clients)
 	l.mu.Unlock()
 	excess := min(len(l.host.Network().Conns())-l.limits.withClients(), len(clients)-clientConnsMin)
+	excess = max(excess, len(clients)-clientConnsMax)
 	at := make(map[netip.Prefix]int, len(clients))
 	for _, c := range clients {
 		at[c.site]++

@@ -92,8 +92,8 @@ func TestClientsTakeTurns(t *testing.T) {
 		address string
 		places  int
 	}{
-		"in total":       {"", limits.withClients()},
-		"on loopback":    {"/ip4/127.0.0.1/tcp/1", limits.withClients()},
+		"in total":       {"", clientConnsMax},
+		"on loopback":    {"/ip4/127.0.0.1/tcp/1", clientConnsMax},
 		"behind one NAT": {"/ip4/192.0.2.1/tcp/1", limits.connsPerAddress - connsSpareAddress},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -132,7 +132,7 @@ func TestClientsLeaveNodesTheirPlaces(t *testing.T) {
 			t.Fatal(err)
 		}
 		elapse(clientGrace)
-		for i := range 2 * places {
+		for i := range 2 * clientConnsMax {
 			elapse(10 * time.Millisecond)
 			c.client([]string{office, ""}[min(i%4, 1)], true)
 		}

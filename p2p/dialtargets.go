@@ -23,6 +23,10 @@ const (
 	// neighbourTTL limits how long a node stays connected to a member after it learns of a nearer one. The minimum is half of it.
 	neighbourTTL = 4 * time.Minute
 
+	// surplusTTL is how long a member keeps an unused connection to a second voter. It is longer than startupTime, so
+	// the first voter serves by then.
+	surplusTTL = 30 * time.Second
+
 	targetsTTL = 5 * time.Second
 )
 
@@ -224,11 +228,66 @@ func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
 	for _, id := range t.members {
 		wanted[id] = true
 	}
+	spare := k.spareVoters()
 	for id := range k.bootstrap {
-		wanted[id] = true
+		// All members of a region may have joined through the same voter.
+		if !slices.Contains(spare, id) {
+			wanted[id] = true
+		}
 	}
 	maps.DeleteFunc(wanted, func(id peer.ID, _ bool) bool { return k.access.retired(id) })
 	return wanted
+}
+
+// spareVoters returns the voters that a member does not need, because one that it prefers has answered its handshake.
+// The caller holds mu.
+func (k *PeerManager) spareVoters() []peer.ID {
+	if k.targets.voter {
+		return nil
+	}
+
+	for i, id := range k.targets.voters {
+		state := k.peers[id]
+		if state != nil && state.ready() && state.pingFailures == 0 {
+			return k.targets.voters[i+1:]
+		}
+	}
+	return nil
+}
+
+// closeSurplus closes a member's unused connections to spare voters. Otherwise each voter would in time be connected
+// to all members, and send every message to each. The caller holds mu.
+func (k *PeerManager) closeSurplus(now time.Time) {
+	spare := k.spareVoters()
+	for _, id := range k.targets.voters {
+		state := k.peers[id]
+		if state == nil {
+			continue
+		}
+
+		surplus := slices.Contains(spare, id) && k.network.connected(id) && !k.inUse(id, state)
+		switch {
+		case !surplus:
+			state.surplusSince = time.Time{}
+		case state.surplusSince.IsZero():
+			state.surplusSince = now
+		case now.Sub(state.surplusSince) >= surplusTTL && !state.busy:
+			k.start(id, state, k.dials, func(voter peer.ID) func(*peerState) {
+				k.network.disconnect(voter)
+				return func(*peerState) {}
+			})
+		}
+	}
+}
+
+// inUse reports whether the connection to a spare voter does something that the preferred voter cannot do.
+func (k *PeerManager) inUse(voter peer.ID, state *peerState) bool {
+	// This voter only stood in for the preferred one, so the ledger can come from there now. If the follower has
+	// dialed by itself, the preferred voter is full or behind, and the follower would dial again.
+	if state.dialled {
+		return k.network.inUse(voter, ProtocolGossip, ProtocolEntries)
+	}
+	return k.network.inUse(voter, ProtocolGossip)
 }
 
 // candidate reports whether the peer is not wanted now but may be later.

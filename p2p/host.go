@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/protocol"
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
 	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
 	"github.com/libp2p/go-libp2p/p2p/security/noise"
@@ -49,7 +50,18 @@ type hostLimits struct {
 }
 
 func defaultHostLimits() *hostLimits {
-	return &hostLimits{conns: 512, connsPerPeer: 8, connsPerAddress: 64, streams: 8192, streamsPerPeer: 512, files: filelimit.Share(512, 4), memory: 512 << 20}
+	// A voter has room for more than 1,000 members, because it takes over those of voters that fail. Each has two
+	// streams for gossip, and libp2p reserves 256 KiB for a stream over TCP.
+	const conns = 2048
+	return &hostLimits{
+		conns:           conns,
+		connsPerPeer:    8,
+		connsPerAddress: 64,
+		streams:         8192,
+		streamsPerPeer:  512,
+		files:           filelimit.Share(conns, 4),
+		memory:          1 << 30,
+	}
 }
 
 // withClients returns the number of connections above which clients must make room.
@@ -156,16 +168,27 @@ func newResources(limits *hostLimits) (network.ResourceManager, error) {
 		Streams: n(limits.streams), StreamsInbound: n(limits.streams), StreamsOutbound: n(limits.streams),
 		FD: n(limits.files), Memory: rcmgr.LimitVal64(limits.memory),
 	}
-	// One peer may take at most a quarter of the memory.
+	// One peer may take at most an eighth of the memory.
 	perPeer := rcmgr.ResourceLimits{
 		Conns: n(limits.connsPerPeer), ConnsInbound: n(limits.connsPerPeer), ConnsOutbound: n(limits.connsPerPeer),
 		Streams: n(limits.streamsPerPeer), StreamsInbound: n(limits.streamsPerPeer), StreamsOutbound: n(limits.streamsPerPeer),
-		FD: n(limits.connsPerPeer), Memory: rcmgr.LimitVal64(limits.memory / 4),
+		FD: n(limits.connsPerPeer), Memory: rcmgr.LimitVal64(limits.memory / 8),
 	}
 	perProtocolPeer := rcmgr.ResourceLimits{Streams: n(limits.streamsPerPeer), StreamsInbound: n(limits.streamsPerPeer / 2),
-		StreamsOutbound: n(limits.streamsPerPeer / 2), Memory: rcmgr.LimitVal64(limits.memory / 4)}
-	concrete := rcmgr.PartialLimitConfig{System: total, AllowlistedSystem: total, PeerDefault: perPeer, ProtocolPeerDefault: perProtocolPeer}.
-		Build(defaults.Scale(limits.memory, limits.files))
+		StreamsOutbound: n(limits.streamsPerPeer / 2), Memory: rcmgr.LimitVal64(limits.memory / 8)}
+	// Every connected node keeps a gossip stream in each direction. By default, a protocol gets only some hundreds.
+	gossip := rcmgr.ResourceLimits{
+		Streams:         n(2 * limits.conns),
+		StreamsInbound:  n(limits.conns),
+		StreamsOutbound: n(limits.conns),
+	}
+	concrete := rcmgr.PartialLimitConfig{
+		System:              total,
+		AllowlistedSystem:   total,
+		PeerDefault:         perPeer,
+		Protocol:            map[protocol.ID]rcmgr.ResourceLimits{ProtocolGossip: gossip},
+		ProtocolPeerDefault: perProtocolPeer,
+	}.Build(defaults.Scale(limits.memory, limits.files))
 	perSubnet := []rcmgr.ConnLimitPerSubnet{{PrefixLength: 32, ConnCount: limits.connsPerAddress}}
 	perSubnet6 := []rcmgr.ConnLimitPerSubnet{{PrefixLength: ipv6SiteBits, ConnCount: limits.connsPerAddress}, {PrefixLength: 48, ConnCount: 4 * limits.connsPerAddress}}
 	// A whole region behind one address must be able to reconnect at once. By default, libp2p accepts

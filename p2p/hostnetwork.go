@@ -3,11 +3,13 @@ package p2p
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
+	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
 	ma "github.com/multiformats/go-multiaddr"
 )
@@ -18,6 +20,7 @@ type peerNetwork interface {
 	addresses() []string // this node's
 	connect(ctx context.Context, target peer.AddrInfo) error
 	connected(p peer.ID) bool
+	inUse(p peer.ID, except ...protocol.ID) bool
 	observedFirst(p peer.ID, addresses []string) []string
 	addTempAddresses(p peer.ID, addrs func() []ma.Multiaddr) // unless libp2p knows some; opening a stream then dials them
 	protect(p peer.ID, on bool)
@@ -58,6 +61,22 @@ func (n hostNetwork) connect(ctx context.Context, target peer.AddrInfo) error {
 }
 
 func (n hostNetwork) connected(p peer.ID) bool { return Connected(n.host, p) }
+
+// inUse reports whether the peer has opened a connection, or a stream of another protocol than these is open.
+func (n hostNetwork) inUse(p peer.ID, except ...protocol.ID) bool {
+	for _, conn := range n.host.Network().ConnsToPeer(p) {
+		if conn.Stat().Direction == network.DirInbound {
+			return true
+		}
+
+		for _, stream := range conn.GetStreams() {
+			if !slices.Contains(except, stream.Protocol()) {
+				return true
+			}
+		}
+	}
+	return false
+}
 
 // Connected reports whether a host has a connection to a peer.
 func Connected(h host.Host, p peer.ID) bool { return h.Network().Connectedness(p) == network.Connected }

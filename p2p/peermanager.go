@@ -40,7 +40,7 @@ const (
 // PeerManagerConfig configures a [PeerManager].
 type PeerManagerConfig struct {
 	BookPath   string   // file of the address book; "" keeps it in memory
-	Bootstrap  []string // addresses with /p2p/ID to stay connected to, whatever their role, such as those of --join
+	Bootstrap  []string // addresses with /p2p/ID to stay connected to, such as those of --join; a member leaves spare voters
 	Invitation []byte   // shown to every peer, if the federation document does not list this node
 	Inviter    Inviter  // answers nodes that ask for an invitation; nil refuses them
 	// Voters tells clients who votes. It may be nil.
@@ -108,6 +108,8 @@ type peerState struct {
 	busy      bool // a dial, handshake, exchange or ping is running
 	protected bool // wanted, so libp2p must not close its connection to make room
 	dialled   bool // this node opened the current connection
+
+	surplusSince time.Time // zero while the connection is needed; see closeSurplus
 
 	dialFailures int // in a row
 	nextDial     time.Time
@@ -298,6 +300,7 @@ func (k *PeerManager) startDue() time.Duration {
 			k.peers[id] = &peerState{}
 		}
 	}
+	k.closeSurplus(now)
 	due := now.Add(targetsTTL)
 	for id, s := range k.peers {
 		want := wanted[id]

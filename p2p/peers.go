@@ -87,6 +87,25 @@ func (k *PeerManager) Region() []peer.ID {
 	return slices.Concat(rendezvousOrder(self, up), rendezvousOrder(self, down), rendezvousOrder(self, members))
 }
 
+// sourceMembersMax limits the members among the sources. The many members of a voter lack what the voter lacks, so they
+// must not take the turns of the other voters.
+const sourceMembersMax = 2
+
+// Sources returns the connected nodes of this region to ask for what gossip has lost: voters first, then a few members.
+func (k *PeerManager) Sources() []peer.ID {
+	var voters, members []peer.ID
+	for _, id := range k.Region() {
+		switch {
+		case !k.network.connected(id):
+		case k.access.Role(id) == Voter:
+			voters = append(voters, id)
+		case len(members) < sourceMembersMax:
+			members = append(members, id)
+		}
+	}
+	return append(voters, members...)
+}
+
 // Peer returns the status of one peer.
 func (k *PeerManager) Peer(id peer.ID) PeerStatus {
 	st := PeerStatus{ID: id.String(), Region: k.access.RegionOf(id), Role: k.access.Role(id).String(), Addresses: texts(k.addresses(id)),

@@ -16,6 +16,7 @@ const (
 	ProtocolKeys         protocol.ID = "/bizra/keys/1.0.0"         // the region's keys
 	ProtocolAttest       protocol.ID = "/bizra/attest/1.0.0"       // checkpoints, cosignatures and certificates, between voters of different regions
 	ProtocolCertificates protocol.ID = "/bizra/certificates/1.0.0" // the newest certificate of each region
+	ProtocolPatterns     protocol.ID = "/bizra/patterns/1.0.0"     // the patterns that a node keeps
 	ProtocolAnchors      protocol.ID = "/bizra/anchors/1.0.0"      // the chain from the root of the tree to the region
 	ProtocolGossip       protocol.ID = "/bizra/gossip/1.0.0"       // GossipSub 1.2 under this product's own name; raw stream
 )

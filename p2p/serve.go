@@ -246,6 +246,11 @@ func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, d
 	srv.rechecks.RunWithin(srv.limits.RecheckEvery)
 	return context.WithValue(ctx, addressKey{}, address), func() {
 		cancel()
+		// A stranger that has shown an invitation gives its token back. Otherwise the members of a large region
+		// would need minutes to get in, at its start and after a voter has failed.
+		if stranger && srv.access.Role(from) >= Member {
+			srv.strangers.AllowN(time.Now(), -1)
+		}
 		srv.mu.Lock()
 		delete(srv.streams, s)
 		if srv.perPeer[from]--; srv.perPeer[from] <= 0 {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/test/kit/testfed"
@@ -38,6 +39,8 @@ func newWire(self peer.ID) *wire {
 func (w *wire) self() peer.ID         { return w.who }
 func (w *wire) addresses() []string   { return nil }
 func (w *wire) protect(peer.ID, bool) {}
+
+func (w *wire) inUse(peer.ID, ...protocol.ID) bool { return false }
 
 func (w *wire) addTempAddresses(peer.ID, func() []ma.Multiaddr) {}
 

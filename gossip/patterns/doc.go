@@ -4,7 +4,7 @@
 // region's leader shares it with every node ([Store.ShareResult]). A node keeps it while its impact is among the [Max] greatest. An
 // agent's later pattern replaces its earlier one with the same name. One agent can hold at most [PerAgentMax] places.
 //
-// The store is a view for people and agents. It is in memory and may lack patterns, because gossip may lose them; the ledgers
+// The store is a view for people and agents. It is in memory, and a [Fetcher] gets what gossip has lost; the ledgers
 // are the record. Belief, entropy and observations are the agent's claims. The store checks the agent's signature, and
 // [Registered] whether the agent is registered.
 //

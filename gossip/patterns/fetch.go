@@ -1,0 +1,185 @@
+package patterns
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/gossip"
+	"github.com/bizra/bizra/p2p"
+)
+
+const (
+	wantedMax        = 16 // patterns in one request
+	requestBytesMax  = 1 << 10
+	responseBytesMax = wantedMax*(gossip.PatternBytesMax+8) + 64
+	fetchTimeout     = 10 * time.Second // for one peer; the next fetch continues with what is still missing
+)
+
+var errResponse = errors.New("the response is invalid")
+
+// request asks for patterns by their digests. Without any, it asks which patterns the peer has.
+type request struct {
+	Fingerprint [32]byte   `cbor:"1,keyasint"`           // of the caller's store
+	Wanted      [][32]byte `cbor:"2,keyasint,omitempty"` // at most wantedMax
+}
+
+// response is empty in the usual case, in which both stores are equal.
+type response struct {
+	Digests   [][32]byte `cbor:"1,keyasint,omitempty"` // at most Max, greatest impact first
+	Envelopes [][]byte   `cbor:"2,keyasint,omitempty"` // the wanted ones that the peer still has
+}
+
+// Serve answers the [Fetcher] of other nodes. It serves the roles that receive patterns by gossip.
+func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
+	limits := p2p.Limits{
+		RequestBytesMax:  requestBytesMax,
+		ResponseBytesMax: responseBytesMax,
+		ConcurrentMax:    64,
+		PerPeerMax:       2,
+		PerPeerPerSecond: 1,
+		PerPeerBurst:     1 + Max/wantedMax, // a whole store
+	}
+	return p2p.Serve(h, access, p2p.ProtocolPatterns, limits, s.answer)
+}
+
+func (s *Store) answer(_ context.Context, _ peer.ID, req *request) (*response, error) {
+	if len(req.Wanted) > wantedMax {
+		return nil, &p2p.Fault{Code: "malformed", Detail: fmt.Sprintf("ask for at most %d patterns at once", wantedMax)}
+	}
+
+	res := &response{}
+	if len(req.Wanted) == 0 {
+		digests := s.digests()
+		if fingerprint(digests) != req.Fingerprint {
+			res.Digests = digests
+		}
+		return res, nil
+	}
+
+	for _, digest := range req.Wanted {
+		_, env, found := s.Get(digest)
+		if found && len(env.Canonical()) <= gossip.PatternBytesMax {
+			res.Envelopes = append(res.Envelopes, env.Canonical())
+		}
+	}
+	return res, nil
+}
+
+// digests returns the digests of all patterns, in an order that is the same on every node.
+func (s *Store) digests() [][32]byte {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+
+	digests := make([][32]byte, len(s.ordered))
+	for i, stored := range s.ordered {
+		digests[i] = stored.env.Digest()
+	}
+	return digests
+}
+
+func fingerprint(digests [][32]byte) [32]byte {
+	hash := sha256.New()
+	for i := range digests {
+		hash.Write(digests[i][:])
+	}
+	return [32]byte(hash.Sum(nil))
+}
+
+// Fetcher gets the patterns that a store lacks, and checks them like those from gossip. Summaries need no fetching,
+// because leaders repeat them. Only one goroutine at a time may use a Fetcher.
+type Fetcher struct {
+	Store  *Store
+	Host   host.Host
+	Access *p2p.Access
+
+	turn int
+}
+
+// Fetch asks one of these nodes of the region, the next one each time. A voter also asks a voter of another region,
+// because its whole region may have been cut off. Fetch opens no connection.
+func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
+	var sources []peer.ID
+	if len(region) > 0 {
+		sources = append(sources, region[f.turn%len(region)])
+		f.turn++
+	}
+
+	foreign := slices.DeleteFunc(f.Host.Network().Peers(), func(id peer.ID) bool {
+		return f.Access.Role(id) != p2p.Foreign
+	})
+	if len(foreign) > 0 {
+		sources = append(sources, foreign[rand.IntN(len(foreign))]) //nolint:gosec // spreads load
+	}
+
+	var failures []error
+	for _, source := range sources {
+		if err := f.fetchFrom(ctx, source); err != nil {
+			failures = append(failures, fmt.Errorf("ask %v for patterns: %w", source, err))
+		}
+	}
+	return errors.Join(failures...)
+}
+
+func (f *Fetcher) fetchFrom(ctx context.Context, source peer.ID) error {
+	ctx, cancel := context.WithTimeout(network.WithNoDial(ctx, "patterns justify no connection"), fetchTimeout)
+	defer cancel()
+
+	have := f.Store.digests()
+	offer, err := f.call(ctx, source, &request{Fingerprint: fingerprint(have)})
+	if err != nil {
+		return err
+	}
+
+	missing := slices.DeleteFunc(offer.Digests, func(digest [32]byte) bool { return slices.Contains(have, digest) })
+	for wanted := range slices.Chunk(missing, wantedMax) {
+		res, err := f.call(ctx, source, &request{Wanted: wanted})
+		if err != nil {
+			return err
+		}
+
+		for _, payload := range res.Envelopes {
+			if err := f.Store.receive(ctx, payload); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (f *Fetcher) call(ctx context.Context, source peer.ID, req *request) (*response, error) {
+	var res response
+	if err := p2p.CallLimit(ctx, f.Host, source, p2p.ProtocolPatterns, responseBytesMax, req, &res); err != nil {
+		return nil, err
+	}
+
+	if len(res.Digests) > Max || len(res.Envelopes) > len(req.Wanted) {
+		return nil, fmt.Errorf("%w: %d digests and %d patterns", errResponse, len(res.Digests), len(res.Envelopes))
+	}
+	return &res, nil
+}
+
+// receive treats a fetched payload as the router treats a message.
+func (s *Store) receive(ctx context.Context, payload []byte) error {
+	if len(payload) > gossip.PatternBytesMax {
+		return fmt.Errorf("%w: %w", errResponse, gossip.ErrTooLong)
+	}
+
+	topic := gossip.Topic{Kind: gossip.Patterns}
+	validation := s.validate(ctx, topic, payload)
+	switch validation.Result {
+	case gossip.Reject:
+		return fmt.Errorf("%w: %s", errResponse, validation.Why)
+	case gossip.Accept:
+		s.deliver(gossip.Message{Topic: topic, Payload: payload, Received: time.Now()})
+	}
+	return nil
+}
