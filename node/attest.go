@@ -216,6 +216,7 @@ func (n *Node) startGossip() (err error) {
 	n.certificates.Handle(r, n.openStatement, n.attestationReceived)
 	n.patterns = patterns.New(patterns.Config{Gossip: r, Validate: patterns.Registered(n.Document, n.readLedger),
 		State: n.state, Leading: n.leads, Go: n.workers.Go, Metrics: n.registry, Logger: n.log,
+		Open: n.cfg.Memo.OpenPattern, OnAdded: n.cfg.Hooks.Pattern,
 		Region: n.home.Identity.Region, Document: n.Document, Wall: n.cfg.Env.Wall, CosignKey: n.cosignKey, HasParent: len(n.cfg.Parent.URLs) > 0})
 	n.liveness, err = members.New(members.Config{Federation: doc.Name, Regions: len(doc.Regions), Host: n.host, Access: n.access, Gossip: r, Name: n.Name(), Version: n.cfg.Version,
 		Entries: func() uint64 { return uint64(n.feed.Size()) }, Leading: n.leads, StateVersion: n.versions.OfRegion, Verify: n.cfg.Memo.Verify, Metrics: n.registry, Logger: n.log}) //nolint:gosec // a size is never negative

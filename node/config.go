@@ -27,6 +27,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/internal/filelimit"
+	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
@@ -133,7 +134,7 @@ type Env interface {
 	// BookPath returns the file of the address book, or "" to keep it in memory.
 	BookPath(h *home.Home) string
 	// Registry returns the registry for the node's metrics. Nodes with the same registry share them.
-	Registry() *prometheus.Registry
+	Registry() instrument.Registry
 	// Wall returns the time of the wall clock, which may be wrong. Delays always use package time.
 	Wall() time.Time
 }
@@ -147,6 +148,8 @@ type Memo struct {
 	Credential    func([]byte, *federation.Document) (*p2p.Credential, error)   // [p2p.NewCredential]
 	Verify        members.Verify                                                // [members.Config.Verify]
 	Share         func(id string, data []byte) []byte                           // [gossip.Config.Share]
+	OpenPattern   func([]byte) (*pci.Envelope, error)                           // [patterns.Open]
+	Frames        *follow.FrameCache                                            // [follow.Config.Frames]
 
 	// These two replace a state machine and its store by a position in a ledger that several nodes share.
 	OpenCopy        func(dir string, cfg fsm.Config) (follow.CopyReplica, error) // [follow.OpenCopy]
@@ -169,10 +172,10 @@ type osEnv struct{}
 func (osEnv) OpenHome(dir string) (*home.Home, error)   { return home.Lock(dir) }
 func (osEnv) NewHost(cfg p2p.Config) (host.Host, error) { return p2p.NewHost(cfg) }
 
-func (osEnv) RemoveStore(dir string) error   { return os.RemoveAll(dir) }
-func (osEnv) Registry() *prometheus.Registry { return prometheus.NewRegistry() }
-func (osEnv) Wall() time.Time                { return time.Now() }
-func (osEnv) BookPath(h *home.Home) string   { return h.Path(home.FilePeers) }
+func (osEnv) RemoveStore(dir string) error  { return os.RemoveAll(dir) }
+func (osEnv) Registry() instrument.Registry { return prometheus.NewRegistry() }
+func (osEnv) Wall() time.Time               { return time.Now() }
+func (osEnv) BookPath(h *home.Home) string  { return h.Path(home.FilePeers) }
 
 func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
@@ -201,6 +204,7 @@ func OpenMemberState(st store.Store, cfg fsm.Config) (MemberState, error) {
 type Hooks struct {
 	Applied     func(res *fsm.Result)         // a result of the region's own Raft
 	Certificate func(l attest.NewCertificate) // a verified certificate
+	Pattern     func()                        // a pattern of this federation was added
 	Alarm       func(a attest.Alarm)          // an alarm of attestation
 	Publish     func(t attest.Topic)          // before a message of attestation is published
 }

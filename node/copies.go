@@ -47,7 +47,7 @@ func (n *Node) startCopies() {
 	copies := follow.NewCopies(follow.CopiesConfig{Host: n.host, Regions: regions, Open: n.openCopy, Discard: func(region string) error { return n.cfg.Env.RemoveStore(n.copyFolder(region)) },
 		Keep: n.keepCopy, Pause: n.pauseCopy, Peers: n.peers.Foreign, Connected: n.connected, Own: n.state,
 		OnExecuted: n.onCopySealed, OnRefused: n.onCopyRefused, OnOpened: func(region string) { n.onCopySealed(region, nil) }, Standby: n.isStandby(), LocalVoters: n.roster.LeaderFirst, Certified: n.certificates.Size,
-		Wall: n.cfg.Env.Wall, OpenEntries: n.cfg.Memo.OpenEntries, Metrics: n.registry, Logger: n.log})
+		Wall: n.cfg.Env.Wall, OpenEntries: n.cfg.Memo.OpenEntries, Frames: n.cfg.Memo.Frames, Metrics: n.registry, Logger: n.log})
 	n.copies.Store(copies)
 	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
 }

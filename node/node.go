@@ -32,6 +32,7 @@ import (
 	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/internal/closers"
+	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/api"
@@ -49,7 +50,7 @@ type Node struct {
 	home     *home.Home
 	log      *slog.Logger
 	started  time.Time
-	registry *prometheus.Registry
+	registry instrument.Registry
 	metrics  *status.Metrics
 	status   *status.Reporter
 	history  status.History // empty without the HTTP API

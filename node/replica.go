@@ -291,7 +291,7 @@ func (n *Node) startMember() error {
 		Open:   func() (member.State, error) { return n.state.openMember(dir) },
 		Remove: func() error { return n.cfg.Env.RemoveStore(dir) },
 		Follow: follow.Config{Host: n.host, Region: own, Peers: n.peers.Region, Voters: n.roster.OtherVoters, OnAdvance: n.onAdvance, OnExecuted: func(*fsm.Seal) {},
-			OpenEntries: n.cfg.Memo.OpenEntries, Metrics: n.registry, Logger: n.log},
+			OpenEntries: n.cfg.Memo.OpenEntries, Frames: n.cfg.Memo.Frames, Metrics: n.registry, Logger: n.log},
 		NewestCertificate: func() attest.NewCertificate { return n.certificates.Newest(own) }, RegionPrefix: n.reads.RegionPrefix})
 	if err != nil {
 		cancel()

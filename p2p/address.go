@@ -158,9 +158,8 @@ func texts(addrs []ma.Multiaddr) []string {
 
 // PeerID returns the libp2p peer ID for an Ed25519 public key.
 func PeerID(key federation.Key) peer.ID {
-	pub, _ := crypto.UnmarshalEd25519PublicKey(key[:]) // only fails for another length
-	id, _ := peer.IDFromPublicKey(pub)
-	return id
+	const prefix = "\x00\x24\x08\x01\x12\x20" // the identity multihash of libp2p's encoding of an Ed25519 key
+	return peer.ID(prefix + string(key[:]))
 }
 
 // HostKey converts a node's key for libp2p.

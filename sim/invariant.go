@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -103,6 +104,18 @@ func (a *Auditor) eachLedger(region string, fn func(n *Node, v *fsm.View) error)
 		}
 	}
 	return nil
+}
+
+// auditedStates remembers the states that an audit has read. Thousands of nodes may share one state in memory, and
+// reading it again proves nothing.
+type auditedStates map[any]bool
+
+// add records the state of a view, and reports whether it is new.
+func (seen auditedStates) add(v *fsm.View) bool {
+	identity := store.Identity(v.Ledger().Reader)
+	isNew := identity == nil || !seen[identity]
+	seen[identity] = true
+	return isNew
 }
 
 func (a *Auditor) eachRegion(fn func(region string) error) error {

@@ -34,6 +34,13 @@ type certified struct {
 func (c *contradiction) learned(n *Node, l attest.NewCertificate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	// Nearly every node reports the very bytes that the first one did.
+	if first, ok := c.certified[l.Origin][l.Size]; ok && bytes.Equal(first.note, l.Note) {
+		c.checks.Add(1)
+		return
+	}
+
 	cp := c.verified[string(l.Note)]
 	if cp == nil {
 		var err error

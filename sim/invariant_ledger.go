@@ -34,7 +34,12 @@ func (s *survival) audit() error {
 			return nil
 		}
 		leader := s.auditor.world.currentLeader(region)
+		audited := auditedStates{}
 		return s.auditor.eachLedger(region, func(n *Node, v *fsm.View) error {
+			if isNew := audited.add(v); !isNew && n != leader {
+				return nil
+			}
+
 			size, err := v.Ledger().Size()
 			if err != nil {
 				return err

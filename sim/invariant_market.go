@@ -79,7 +79,11 @@ func (a *Auditor) eachMarket(fn func(n *Node, region string, v *fsm.View) error)
 		if r, ok := a.world.Fed.Document.Region(region); !ok || r.Market == nil || a.world.lies(region) {
 			return nil
 		}
+		audited := auditedStates{}
 		return a.eachLedger(region, func(n *Node, v *fsm.View) error {
+			if isNew := audited.add(v); !isNew {
+				return nil
+			}
 			if size, err := v.Ledger().Size(); err != nil || size == 0 {
 				return err // an empty copy
 			}

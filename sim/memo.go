@@ -12,8 +12,10 @@ import (
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -23,6 +25,8 @@ const (
 	memoCheckpoint  = "checkpoint"   // signature verified
 	memoCosignature = "cosignature"  // signature verified
 	memoCertificate = "certificate"  // signatures of a quorum verified
+	memoEvidence    = "evidence"     // both signatures verified
+	memoPattern     = "pattern"      // parsed and verified
 	memoReexecution = "re-execution" // of an entry
 	memoSeal        = "seal"         // computed and compared
 	memoCertified   = "certified"    // certificate recorded in a state
@@ -40,6 +44,8 @@ type memoCount struct{ Real, Memoised int64 }
 type memo struct {
 	seeds [2]maphash.Seed // of fingerprints
 
+	frames      follow.FrameCache
+	patterns    cache[fingerprint, *pci.Envelope]
 	statements  cache[statementKey, *attest.Statement]
 	shared      cache[sharedKey, *attest.Statement] // like statements, for data that Share has returned
 	entries     cache[entryKey, *fsm.Entry]
@@ -99,7 +105,16 @@ func newMemo() *memo {
 
 // functions returns the memo for the configuration of a node with the given disk.
 func (m *memo) functions(on *mount, shareLedgers bool) node.Memo {
-	f := node.Memo{OpenEntries: m.OpenEntries, OpenStatement: m.OpenStatement, Directory: m.Directory, Credential: m.Credential, Verify: m.Verify, Share: m.Share}
+	f := node.Memo{
+		OpenEntries:   m.OpenEntries,
+		OpenStatement: m.OpenStatement,
+		OpenPattern:   m.OpenPattern,
+		Directory:     m.Directory,
+		Credential:    m.Credential,
+		Verify:        m.Verify,
+		Share:         m.Share,
+		Frames:        &m.frames,
+	}
 	if shareLedgers {
 		f.OpenCopy = func(dir string, cfg fsm.Config) (follow.CopyReplica, error) { return m.openCopy(on, dir, cfg) }
 		f.OpenMemberState = func(dir string, cfg fsm.Config) (node.MemberState, error) { return m.openMemberState(on, dir, cfg) }
@@ -129,7 +144,6 @@ func (m *memo) count(kind string, computed, reused int) {
 
 // OpenStatement does the same as [attest.Open]. It stores only the frequent kinds of statements.
 func (m *memo) OpenStatement(data []byte, doc *federation.Document) (*attest.Statement, error) {
-	kinds := map[attest.Kind]string{attest.KindCheckpoint: memoCheckpoint, attest.KindCosignature: memoCosignature, attest.KindCertificate: memoCertificate}
 	var address sharedKey
 	if len(data) >= sharedBytesMin {
 		address = sharedKey{doc.Digest(), &data[0], len(data)}
@@ -141,19 +155,52 @@ func (m *memo) OpenStatement(data []byte, doc *federation.Document) (*attest.Sta
 		s, known = m.statements.get(key)
 	}
 	if known {
-		m.count(kinds[s.Kind], 0, 1)
+		m.count(memoKind(s.Kind), 0, 1)
 		return new(*s), nil
 	}
 	s, err := attest.Open(data, doc)
-	if err != nil || kinds[s.Kind] == "" {
+	if err != nil || memoKind(s.Kind) == "" {
 		return s, err
 	}
-	m.count(kinds[s.Kind], 1, 0)
+	m.count(memoKind(s.Kind), 1, 0)
 	m.statements.put(key, s)
 	if address.size > 0 {
 		m.shared.put(address, s)
 	}
 	return new(*s), nil
+}
+
+// memoKind returns the name under which statements of a kind are counted, or "" if they are too rare to be stored.
+func memoKind(kind attest.Kind) string {
+	switch kind {
+	case attest.KindCheckpoint:
+		return memoCheckpoint
+	case attest.KindCosignature:
+		return memoCosignature
+	case attest.KindCertificate:
+		return memoCertificate
+	case attest.KindEvidence:
+		return memoEvidence
+	default:
+		return ""
+	}
+}
+
+// OpenPattern does the same as [patterns.Open].
+func (m *memo) OpenPattern(payload []byte) (*pci.Envelope, error) {
+	key := m.fingerprint(payload)
+	if env, ok := m.patterns.get(key); ok {
+		m.count(memoPattern, 0, 1)
+		return env, nil
+	}
+
+	env, err := patterns.Open(payload)
+	if err != nil {
+		return nil, err
+	}
+	m.count(memoPattern, 1, 0)
+	m.patterns.put(key, env)
+	return env, nil
 }
 
 // OpenEntries does the same as [follow.ParseEntries].

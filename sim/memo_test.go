@@ -16,7 +16,9 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
@@ -77,9 +79,21 @@ func TestForgedStatementsAreNotMemoised(t *testing.T) {
 	encode := func(kind attest.Kind, payload []byte) []byte {
 		return (&attest.Message{Kind: kind, Document: doc.Version, Payload: payload}).Encode()
 	}
+	contrary := *c
+	contrary.Root[0] ^= 1
+	contraryNote, err := checkpoint.Sign(&contrary, fed.LogKeys["a"])
+	if err != nil {
+		t.Fatal(err)
+	}
+	evidence, err := checkpoint.Contradiction(note, contraryNote).Marshal()
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	later := parsed(t, fed.Document.Next())
 	dice, m := seeded(t), newMemo()
 	for kind, message := range map[string][]byte{memoCheckpoint: encode(attest.KindCheckpoint, note),
+		memoEvidence:    attest.EncodeEvidence(doc.Version, "a", evidence),
 		memoCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]), memoCertificate: encode(attest.KindCertificate, made)} {
 		for range 2 {
 			if _, err := m.OpenStatement(message, doc); err != nil {
@@ -535,5 +549,59 @@ func TestForgedInvitationsAndSignaturesAreNotMemoised(t *testing.T) {
 	}
 	if m.Directory(doc) != m.Directory(parsed(t, doc)) {
 		t.Error("equal documents have different directories")
+	}
+}
+
+func TestForgedPatternsAreNotMemoised(t *testing.T) {
+	agent := testfed.New(1, 1).Agent("alice", 1_772_452_800_000)
+	elevated := pattern.Pattern{Region: "a", Name: "genuine", Statement: "It is signed.", Observations: 1}
+	genuine := agent.Sign(pattern.Action, elevated.Data(), "").Canonical()
+
+	m := newMemo()
+	dice := seeded(t)
+	for range 300 {
+		if _, err := m.OpenPattern(genuine); err != nil {
+			t.Fatalf("open the genuine pattern: %v", err)
+		}
+
+		// The second call would find a forgery that the first one has stored.
+		forged := forge(dice, genuine)
+		_, want := patterns.Open(forged)
+		for range 2 {
+			if _, err := m.OpenPattern(forged); (err == nil) != (want == nil) {
+				t.Fatalf("opening %q gave the error %v, want %v", forged, err, want)
+			}
+		}
+	}
+	if got := m.counts[memoPattern]; got.Memoised < 299 {
+		t.Errorf("the genuine pattern was reused %d times, want 299", got.Memoised)
+	}
+}
+
+// TestTheAuditSkipsOnlyTheSameMemory gives the audit two copies of a ledger, and a forged one of the same size.
+func TestTheAuditSkipsOnlyTheSameMemory(t *testing.T) {
+	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
+	fed.Document = parsed(t, fed.Document)
+	genuine := newLine(t, fed, "alice", 3)
+	forged := newLine(t, fed, "mallory", 3)
+	copies, _ := openBoth(t, newMemo(), fed, "first", "second", "forged")
+
+	audited := auditedStates{}
+	var got []bool
+	for i, history := range []*line{genuine, genuine, forged} {
+		if err := history.feed(seeded(t), copies[i], len(history.entries)); err != nil {
+			t.Fatal(err)
+		}
+		view, err := copies[i].View()
+		if err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, audited.add(view))
+		if err := view.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want := []bool{true, false, true}; !slices.Equal(got, want) {
+		t.Errorf("the three copies were new to the audit: %v, want %v", got, want)
 	}
 }

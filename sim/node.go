@@ -15,7 +15,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/consensus/region"
@@ -24,6 +23,7 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
@@ -52,6 +52,7 @@ type Node struct {
 	mount    *mount
 	running  atomic.Pointer[node.Node]
 	starts   int
+	patterns atomic.Int32             // that its store has added
 	rules    []fsm.StateVersion       // rules that its program knows at the next start; nil: those of this program
 	liar     atomic.Pointer[Liar]     // nil for an honest region
 	attacker atomic.Pointer[attacker] // nil for a node that has never attacked
@@ -89,6 +90,7 @@ func (n *Node) Start(ctx context.Context) error {
 	}
 	cfg := node.Config{Home: n.dir, Version: "sim", Raft: raft, Env: g, Hooks: n.world.Auditor.watch(n), StateVersions: n.rules, Log: n.world.cfg.Logger}
 	cfg.Hooks.Publish = func(t attest.Topic) { n.world.cfg.publishing(n, t) }
+	cfg.Hooks.Pattern = func() { n.patterns.Add(1) }
 	if n.world.cfg.Laptops > 0 {
 		cfg.HTTP = node.HTTPInMemory
 	}
@@ -180,7 +182,7 @@ func (g *nodeEnv) NewHost(cfg p2p.Config) (host.Host, error) {
 }
 
 // Registry implements [node.Env]. All nodes share their metrics, which nobody reads.
-func (g *nodeEnv) Registry() *prometheus.Registry { return g.node.world.metrics }
+func (g *nodeEnv) Registry() instrument.Registry { return g.node.world.metrics }
 
 func (g *nodeEnv) OpenStore(dir string, _ pebblestore.Options) (store.Store, error) {
 	return g.mount.open(dir)

@@ -57,11 +57,42 @@ func (c *crew) timePattern(ctx context.Context, name string, to []*Node) (took [
 	agent.NowMillis = n.world.wallMillis()
 	p, began := pattern.Pattern{Region: n.Region, Name: name, Statement: "This pattern is timed.", Observations: 1}, time.Now()
 	err = refusal(n.submit(ctx, agent.Sign(pattern.Action, p.Data(), "").Canonical()))
-	for waiting := slices.Clone(to); err == nil; err = periodic.Sleep(ctx, (time.Millisecond + time.Since(began)/100).Truncate(time.Millisecond)) {
-		waiting = slices.DeleteFunc(waiting, func(x *Node) bool { return len(x.Running().Patterns(patterns.Filter{Name: name}, 0, 1)) > 0 })
-		if took = append(took, slices.Repeat([]time.Duration{time.Since(began)}, len(to)-len(waiting)-len(took))...); len(waiting) == 0 {
+
+	waiting := make([]*patternWatch, len(to))
+	for i, n := range to {
+		waiting[i] = &patternWatch{node: n, remote: n.world != c.world}
+	}
+	for err == nil {
+		waiting = slices.DeleteFunc(waiting, func(w *patternWatch) bool { return w.lists(name) })
+		for len(took) < len(to)-len(waiting) {
+			took = append(took, time.Since(began))
+		}
+		if len(waiting) == 0 {
 			return took, nil
 		}
+
+		// The times are exact to a millisecond or to one percent.
+		pause := time.Millisecond + time.Since(began)/100
+		err = periodic.Sleep(ctx, pause.Truncate(time.Millisecond))
 	}
 	return took, fmt.Errorf("sim: pattern %s reached only %d of %d nodes: %w", name, len(took), len(to), err)
+}
+
+// patternWatch waits until a node lists a pattern.
+type patternWatch struct {
+	node   *Node
+	remote bool  // the node is in another federation, and learns the pattern from a summary
+	added  int32 // the node's count of patterns when it was last asked
+}
+
+// lists reports whether the node lists the pattern now. Asking thousands of nodes each millisecond is slow, so it asks
+// only if the node may have news.
+func (w *patternWatch) lists(name string) bool {
+	added := w.node.patterns.Load()
+	if added == w.added && !w.remote {
+		return false
+	}
+
+	w.added = added
+	return len(w.node.Running().Patterns(patterns.Filter{Name: name}, 0, 1)) > 0
 }

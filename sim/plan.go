@@ -41,6 +41,10 @@ type Plan struct {
 	// Liveness is the time after the last fault within which every committed proof must be attested, and every node must
 	// know it. Default: 1 min.
 	Liveness time.Duration
+
+	// LeaveRunning saves the time for stopping the nodes, in a process that exits after the report. Their memory is
+	// never freed, and leaked goroutines go unnoticed. A tree always stops its nodes.
+	LeaveRunning bool
 }
 
 // Workload describes the agents' work: whole sessions, trades, and one bad proof in twenty, under the default constitution.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -65,7 +66,7 @@ func Simulate(ctx context.Context, plan Plan, progress func(Progress)) (*report.
 		return nil, err
 	}
 	stop := watchRun(s, progress)
-	err = Run(func() error { return r.inBubble(s) })
+	err = r.execute(s)
 	used := stop()
 	rep := s.report()
 	used.addTo(rep)
@@ -76,6 +77,27 @@ func Simulate(ctx context.Context, plan Plan, progress func(Progress)) (*report.
 		rep.Failure = err.Error()
 	}
 	return rep, err
+}
+
+// execute simulates in a new bubble, until that has ended or is frozen.
+func (r *run) execute(s shape) error {
+	simulate := func() error { return r.inBubble(s) }
+	if !r.plan.LeaveRunning {
+		return Run(simulate)
+	}
+
+	result := make(chan error, 1)
+	never := make(chan struct{})
+	r.freeze = func(err error) {
+		// Once all nodes wait, only a timer can wake them. No timer fires while a goroutine of the bubble waits for a
+		// channel from outside, so the report can read everything.
+		synctest.Wait()
+		result <- err
+		<-never
+	}
+
+	go func() { result <- Run(simulate) }()
+	return <-result
 }
 
 // shape is what a plan simulates. A [run] is one federation.
@@ -98,6 +120,7 @@ type run struct {
 	places   *Placement
 	ended    func() error // returns an error once the run must stop early
 	poll     func()       // ends the context of simulate in that case
+	freeze   func(error)  // ends a run with [Plan.LeaveRunning], and never returns; otherwise nil
 	measure  *measures
 	work     *work
 	world    *World
@@ -187,7 +210,11 @@ func (r *run) simulate(ctx context.Context) (err error) {
 	}
 	r.checkExpectations()
 	if errors.Is(err, errDecided) {
-		return nil // the report contains the violation
+		err = nil // the report contains the violation
+	}
+
+	if r.freeze != nil {
+		r.freeze(err)
 	}
 	return err
 }

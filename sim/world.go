@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -29,7 +29,7 @@ type World struct {
 
 	cfg     Config
 	memo    *memo
-	metrics *prometheus.Registry // of all nodes
+	metrics instrument.Registry // of all nodes
 	net     *memnet.Network
 	names   []string                   // of the regions, in the order of the document
 	regions map[string][]*Node         // voters first
@@ -54,7 +54,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	w = &World{cfg: cfg, memo: newMemo(), metrics: prometheus.NewRegistry(), regions: make(map[string][]*Node),
+	w = &World{cfg: cfg, memo: newMemo(), metrics: instrument.NewShared(), regions: make(map[string][]*Node),
 		agents: make(map[string]*testfed.Sender), operators: make(map[string]*testfed.Sender),
 		partitions: make(map[string]func(from, to *Node) bool), impairments: make(map[string]impairmentRule)}
 	w.Fed = cfg.federation(cfg.Change)

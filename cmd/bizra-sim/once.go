@@ -26,6 +26,7 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 		return nil, err
 	}
 	measure.TuneMemory(plan)
+	plan.LeaveRunning = plan.NodesAlive() >= nodesSlow
 	if nodes := plan.NodesAlive(); nodes >= nodesSlow {
 		s.notef(cmd, "Simulating %d nodes takes minutes and gigabytes of memory; --nodes 400 takes seconds.\nCtrl-C ends the run and prints the results so far.", nodes)
 	}

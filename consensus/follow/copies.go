@@ -108,6 +108,7 @@ type CopiesConfig struct {
 	Certified   func(region string) int64
 	Wall        func() time.Time // as in [Config], like OpenEntries
 	OpenEntries OpenEntries
+	Frames      *FrameCache
 	Metrics     prometheus.Registerer
 	Logger      *slog.Logger
 

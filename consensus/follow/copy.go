@@ -179,9 +179,9 @@ func (c *Copy) follow(ctx context.Context) (moved bool, err error) {
 	}
 	following, stop := context.WithCancelCause(ctx)
 	c.attach(replica, f, stop)
-	var watch sync.WaitGroup
-	watch.Go(func() { c.watchPause(following, stop) })
-	defer watch.Wait()
+	var watch periodic.Task
+	watch.Start(pauseCheck, func() time.Duration { return c.checkPause(stop) })
+	defer watch.Stop()
 	defer stop(nil)
 	if err = f.Run(following); ctx.Err() == nil && following.Err() != nil {
 		err = context.Cause(following)
@@ -200,7 +200,7 @@ func (c *Copy) followerConfig(replica CopyReplica) Config {
 		Peers:      c.peers,
 		OnAdvance:  func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
 		OnExecuted: c.executed,
-		avoidFor:   cfg.avoidFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(cfg.OpenEntries), Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open}
+		avoidFor:   cfg.avoidFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(cfg.OpenEntries), Frames: cfg.Frames, Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open}
 }
 
 // failed records an error and decides what must happen before the copy is used again.

@@ -65,6 +65,7 @@ type Config struct {
 	// OnAdvance is called by Run with the new size after each commit, and after each seal with sealed = true.
 	OnAdvance   func(size int64, sealed bool)
 	OpenEntries OpenEntries      // [ParseEntries], or the same with a cache
+	Frames      *FrameCache      // shared with other nodes of this process; may be nil
 	Wall        func() time.Time // wall clock, to check the log times of a foreign ledger
 	Metrics     prometheus.Registerer
 	Logger      *slog.Logger

@@ -60,11 +60,11 @@ func (c *Copy) paused(ctx context.Context) bool {
 	return true
 }
 
-func (c *Copy) watchPause(ctx context.Context, stop context.CancelCauseFunc) {
-	for periodic.Sleep(ctx, pauseCheck) == nil {
-		if c.set.cfg.Pause(c.region) != "" {
-			stop(errPaused)
-			return
-		}
+// checkPause stops following if the copy may no longer grow. It returns the time until the next check.
+func (c *Copy) checkPause(stop context.CancelCauseFunc) time.Duration {
+	if c.set.cfg.Pause(c.region) != "" {
+		stop(errPaused)
+		return periodic.Done
 	}
+	return pauseCheck
 }

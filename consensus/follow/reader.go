@@ -17,6 +17,11 @@ type arrival struct {
 	received time.Time
 	err      error // set if there is no frame; no other one follows
 
+	openedEntries
+}
+
+// openedEntries is the result of [OpenEntries].
+type openedEntries struct {
 	parsed []*fsm.Entry // entries up to the first invalid one
 	good   int          // how many of them passed all checks
 	flaw   error        // what is wrong with the next one; may be nil
@@ -35,19 +40,22 @@ type frameReader struct {
 	stream Stream
 	verify bool
 	open   OpenEntries
+	frames *FrameCache // may be nil
 }
 
 func (in *frameReader) next() *arrival {
 	watchdog := time.AfterFunc(silenceMax, func() { _ = in.stream.Reset() })
-	fr, err := readFrame(in.stream)
-	a := &arrival{frame: fr, received: time.Now()}
-	switch inTime := watchdog.Stop(); {
-	case !inTime:
-		a.err = &fault{reason: leftSilent, err: fmt.Errorf("no frame arrived within %v", silenceMax)}
-	case err != nil:
-		a.err = leaveReason(err)
-	case fr.Kind == frameEntries:
-		a.parsed, a.good, a.flaw = in.open(fr.Entries, in.verify)
+	shared, err := in.frames.read(in.stream)
+	if inTime := watchdog.Stop(); !inTime {
+		return &arrival{err: &fault{reason: leftSilent, err: fmt.Errorf("no frame arrived within %v", silenceMax)}}
+	}
+	if err != nil {
+		return &arrival{err: leaveReason(err)}
+	}
+
+	a := &arrival{frame: shared.frame, received: time.Now()}
+	if a.frame.Kind == frameEntries {
+		a.openedEntries = shared.entries(in.open, in.verify)
 	}
 	return a
 }

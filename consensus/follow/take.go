@@ -71,7 +71,7 @@ func (f *Follower) request() *requestBody {
 // take applies the frames that arrive. While a goroutine applies one, this one reads the next and verifies its signatures. No goroutine
 // waits between frames.
 func (f *Follower) take(ctx context.Context, p peer.ID, s Stream, votes bool) error {
-	in := &frameReader{stream: s, verify: !votes, open: f.cfg.OpenEntries}
+	in := &frameReader{stream: s, verify: !votes, open: f.cfg.OpenEntries, frames: f.cfg.Frames}
 	taken := make(chan error, 1) // result of the previous frame
 	taken <- nil
 	var peerSize int64 // size of the peer's ledger according to its last frame

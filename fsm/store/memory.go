@@ -155,6 +155,15 @@ type memorySnapshot struct {
 	tree atomic.Pointer[btree.BTreeG[memoryItem]] // nil once closed
 }
 
+// Identity returns equal values for snapshots of a [Memory] between which nothing was written. For other readers it
+// returns nil.
+func Identity(r Reader) any {
+	if snap, ok := r.(*memorySnapshot); ok {
+		return snap.tree.Load()
+	}
+	return nil
+}
+
 func (s *memorySnapshot) Get(key []byte) ([]byte, error) { return memoryGet(s.tree.Load(), key) }
 
 func (s *memorySnapshot) Scan(lower, upper []byte, visit func(key, value []byte) error) (err error) {

@@ -236,11 +236,14 @@ func (s *Service) validateRoster(_ context.Context, t gossip.Topic, payload []by
 
 // deliver calls store with the sender of a message, once it is decoded into message again.
 func (s *Service) deliver(m gossip.Message, into message, store func(sender peer.ID)) {
-	if id, err := s.cfg.Verify.open(m.Payload, into, s.cfg.Federation, m.Topic.Region); err == nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		store(id)
+	// The router delivers only messages that validate has accepted, so the signature needs no second check.
+	if _, err := decode(m.Payload, into); err != nil {
+		return
 	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	store(p2p.PeerID(into.sender()))
 }
 
 func (s *Service) deliverHeartbeat(m gossip.Message) {

@@ -130,18 +130,9 @@ type Verify func(public [32]byte, message, signature []byte) bool
 
 // open decodes a message, and checks its signature and content. It returns the sender.
 func (v Verify) open(payload []byte, m message, fed, region string) (peer.ID, error) {
-	if len(payload) == 0 {
-		return "", errInvalid
-	}
-	if payload[0] != wireVersion {
-		return "", errVersion
-	}
-	var outer signed
-	if err := p2p.Unmarshal(payload[1:], &outer); err != nil {
-		return "", fmt.Errorf("%w: %w", errInvalid, err)
-	}
-	if err := p2p.Unmarshal(outer.Body, m); err != nil {
-		return "", fmt.Errorf("%w: %w", errInvalid, err)
+	outer, err := decode(payload, m)
+	if err != nil {
+		return "", err
 	}
 	id := p2p.PeerID(m.sender())
 	if !v(m.sender(), append([]byte(m.domain()), outer.Body...), outer.Signature) {
@@ -151,6 +142,24 @@ func (v Verify) open(payload []byte, m message, fed, region string) (peer.ID, er
 		return "", fmt.Errorf("%w: %w", errInvalid, err)
 	}
 	return id, nil
+}
+
+// decode decodes a message into m, and checks neither its signature nor its content.
+func decode(payload []byte, m message) (outer signed, err error) {
+	if len(payload) == 0 {
+		return outer, errInvalid
+	}
+	if payload[0] != wireVersion {
+		return outer, errVersion
+	}
+
+	if err := p2p.Unmarshal(payload[1:], &outer); err != nil {
+		return outer, fmt.Errorf("%w: %w", errInvalid, err)
+	}
+	if err := p2p.Unmarshal(outer.Body, m); err != nil {
+		return outer, fmt.Errorf("%w: %w", errInvalid, err)
+	}
+	return outer, nil
 }
 
 func (h *heartbeat) check(fed, region string) error {

@@ -62,6 +62,11 @@ type Config struct {
 	Wall      func() time.Time
 	CosignKey func() (pci.Signer, error)
 	HasParent bool
+
+	// Open replaces [Open] by a version with a cache. It may be nil.
+	Open func(payload []byte) (*pci.Envelope, error)
+	// OnAdded is called when the store has grown by a pattern. It must not use the store, and may be nil.
+	OnAdded func()
 }
 
 type storedPattern struct {
@@ -92,6 +97,10 @@ type Store struct {
 
 // New creates an empty store and registers its handler with the router. Call it before the router starts.
 func New(cfg Config) *Store {
+	if cfg.Open == nil {
+		cfg.Open = Open
+	}
+
 	s := &Store{cfg: cfg, max: Max, perAgentMax: PerAgentMax, sharing: make(chan struct{}, sharingMax), summaries: map[string]summary{}}
 	m := instrument.New(cfg.Metrics, "bizra_gossip", nil)
 	s.evicted = m.Counter("patterns_not_kept_total", "Patterns that were not stored, or removed, because others have more impact or are newer.")
@@ -111,11 +120,17 @@ func parse(env *pci.Envelope) (*storedPattern, error) {
 	return &storedPattern{env: env, p: p, impact: p.Impact()}, nil
 }
 
-func (s *Store) validate(ctx context.Context, _ gossip.Topic, payload []byte) gossip.Validation {
+// Open decodes a message and verifies its signature.
+func Open(payload []byte) (*pci.Envelope, error) {
 	env, err := pci.DecodeCanonical(payload)
-	if err == nil {
-		err = env.Verify()
+	if err != nil {
+		return nil, err
 	}
+	return env, env.Verify()
+}
+
+func (s *Store) validate(ctx context.Context, _ gossip.Topic, payload []byte) gossip.Validation {
+	env, err := s.cfg.Open(payload)
 	if err != nil {
 		return gossip.Validation{Result: gossip.Reject, Why: err.Error()}
 	}
@@ -177,6 +192,9 @@ func (s *Store) Add(env *pci.Envelope) (bool, error) {
 	case len(s.ordered) > s.max:
 		dropped = s.ordered[len(s.ordered)-1]
 	default:
+		if s.cfg.OnAdded != nil {
+			s.cfg.OnAdded()
+		}
 		return true, nil
 	}
 	s.ordered = slices.DeleteFunc(s.ordered, func(other *storedPattern) bool { return other == dropped })

@@ -47,19 +47,29 @@ func (s *Set) Unregister() {
 	}
 }
 
+func (s *Set) options(name, help string) prometheus.Opts {
+	return prometheus.Opts{Namespace: s.prefix, Name: name, Help: help, ConstLabels: s.labels}
+}
+
 // Counter creates a counter.
 func (s *Set) Counter(name, help string) prometheus.Counter {
-	return Register(s, prometheus.NewCounter(prometheus.CounterOpts{Namespace: s.prefix, Name: name, Help: help, ConstLabels: s.labels}))
+	return create(s, name, s.labels, func() prometheus.Counter {
+		return prometheus.NewCounter(prometheus.CounterOpts(s.options(name, help)))
+	})
 }
 
 // Counters creates a counter for each combination of labels.
 func (s *Set) Counters(name, help string, labels ...string) *prometheus.CounterVec {
-	return Register(s, prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: s.prefix, Name: name, Help: help, ConstLabels: s.labels}, labels))
+	return create(s, name, s.labels, func() *prometheus.CounterVec {
+		return prometheus.NewCounterVec(prometheus.CounterOpts(s.options(name, help)), labels)
+	})
 }
 
 // Gauge creates a gauge.
 func (s *Set) Gauge(name, help string) prometheus.Gauge {
-	return Register(s, prometheus.NewGauge(prometheus.GaugeOpts{Namespace: s.prefix, Name: name, Help: help, ConstLabels: s.labels}))
+	return create(s, name, s.labels, func() prometheus.Gauge {
+		return prometheus.NewGauge(prometheus.GaugeOpts(s.options(name, help)))
+	})
 }
 
 // GaugeFunc creates a gauge that is computed when it is read.
@@ -76,7 +86,11 @@ func (s *Set) GaugeFuncs(name, help, label string, values []string, value func(i
 
 func (s *Set) gaugeFunc(name, help string, labels prometheus.Labels, value func() float64) {
 	if s.registry != nil {
-		Register(s, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Namespace: s.prefix, Name: name, Help: help, ConstLabels: labels}, value))
+		create(s, name, labels, func() prometheus.GaugeFunc {
+			options := s.options(name, help)
+			options.ConstLabels = labels
+			return prometheus.NewGaugeFunc(prometheus.GaugeOpts(options), value)
+		})
 	}
 }
 
@@ -95,5 +109,13 @@ func Bool(b bool) float64 {
 
 // Histogram creates a histogram. [prometheus.ExponentialBuckets] returns its buckets.
 func (s *Set) Histogram(name, help string, buckets []float64) prometheus.Histogram {
-	return Register(s, prometheus.NewHistogram(prometheus.HistogramOpts{Namespace: s.prefix, Name: name, Help: help, ConstLabels: s.labels, Buckets: buckets}))
+	return create(s, name, s.labels, func() prometheus.Histogram {
+		return prometheus.NewHistogram(prometheus.HistogramOpts{
+			Namespace:   s.prefix,
+			Name:        name,
+			Help:        help,
+			ConstLabels: s.labels,
+			Buckets:     buckets,
+		})
+	})
 }

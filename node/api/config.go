@@ -7,8 +7,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
+	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/storage/activity"
@@ -35,7 +34,7 @@ const (
 // Config configures a [Server]. Zero fields have the default in parentheses.
 type Config struct {
 	// Registry gets the API's metrics, and /metrics serves it. Required.
-	Registry *prometheus.Registry
+	Registry instrument.Registry
 	// Log gets a debug message for each request, and the node's faults as errors (no log).
 	Log *slog.Logger
 

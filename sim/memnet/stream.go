@@ -323,5 +323,7 @@ func (p *pipe) setWriteDeadline(t time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.writeDeadline = t
-	p.changed.Broadcast()
+	if p.unread > 0 { // otherwise no writer waits, and the reader would wake for nothing
+		p.changed.Broadcast()
+	}
 }

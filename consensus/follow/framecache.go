@@ -1,0 +1,87 @@
+package follow
+
+import (
+	"bytes"
+	"hash/crc32"
+	"io"
+	"sync/atomic"
+
+	"github.com/bizra/bizra/p2p"
+)
+
+// frameCacheSlots is small, because a server sends a frame to all its followers at about the same time.
+const frameCacheSlots = 256
+
+// FrameCache lets the followers of one process decode and check equal frames once. Only a simulation has several
+// followers of the same ledger. The zero value is ready for use, and it is safe for concurrent use.
+type FrameCache struct {
+	slots [frameCacheSlots]atomic.Pointer[sharedFrame]
+}
+
+// sharedFrame is a frame that several followers may hold. None of them changes it.
+type sharedFrame struct {
+	frame   *frame
+	encoded []byte // set if the frame is in a cache
+
+	// A follower of a voter does not verify signatures, so its result must not serve a follower that does.
+	parsed, verified atomic.Pointer[openedEntries]
+}
+
+// read is like [readFrame]. A nil cache shares nothing.
+func (c *FrameCache) read(r io.Reader) (*sharedFrame, error) {
+	if c == nil {
+		fr, err := readFrame(r)
+		return &sharedFrame{frame: fr}, err
+	}
+
+	lookup := frameLookup{cache: c}
+	err := p2p.ReadMessage(r, FrameBytesMax, &lookup)
+	return lookup.found, err
+}
+
+// frameLookup looks for a frame in a cache before it decodes it.
+type frameLookup struct {
+	cache *FrameCache
+	found *sharedFrame
+}
+
+// UnmarshalCBOR implements cbor.Unmarshaler.
+func (l *frameLookup) UnmarshalCBOR(encoded []byte) error {
+	// The checksum only chooses the slot. A hit needs equal bytes.
+	slot := &l.cache.slots[crc32.ChecksumIEEE(encoded)%frameCacheSlots]
+	if cached := slot.Load(); cached != nil && bytes.Equal(cached.encoded, encoded) {
+		l.found = cached
+		return nil
+	}
+
+	fr := new(frame)
+	if err := p2p.Unmarshal(encoded, fr); err != nil {
+		return err
+	}
+	if err := fr.check(); err != nil {
+		return err
+	}
+
+	l.found = &sharedFrame{frame: fr}
+	if fr.Kind == frameEntries {
+		l.found.encoded = bytes.Clone(encoded)
+		slot.Store(l.found)
+	}
+	return nil
+}
+
+// entries returns the result of open for the frame's entries, or the result that another follower got.
+func (s *sharedFrame) entries(open OpenEntries, verify bool) openedEntries {
+	result := &s.parsed
+	if verify {
+		result = &s.verified
+	}
+	if known := result.Load(); known != nil {
+		return *known
+	}
+
+	var opened openedEntries
+	opened.parsed, opened.good, opened.flaw = open(s.frame.Entries, verify)
+	result.Store(&opened)
+	return opened
+}
