@@ -14,7 +14,10 @@ func (r *run) availability() *report.Availability {
 	}
 	a := &report.Availability{Seconds: r.plan.Work.Duration.Seconds(), Due: r.plan.proofs()}
 	var regions [][]report.Request
-	for _, c := range r.work.crews {
+	for _, c := range r.work.crewsOf(true) { // a liar promises nothing
+		a.Due -= c.tally.due
+	}
+	for _, c := range r.work.crewsOf(false) {
 		a.Due -= c.tally.dueBad
 		var requests []report.Request
 		for _, x := range c.tally.served {
@@ -30,7 +33,7 @@ func (r *run) availability() *report.Availability {
 	var faults []time.Duration
 	for i, f := range r.plan.Faults {
 		switch {
-		case !r.faults[i].TookEffect:
+		case !r.faults[i].TookEffect, !f.Fault.interruptsVoters(r.world):
 		case !f.Fault.takesMajority(r.world):
 			faults = append(faults, f.From)
 		case f.Until == 0:
@@ -41,6 +44,18 @@ func (r *run) availability() *report.Availability {
 	}
 	a.Measure(regions, faults)
 	return a
+}
+
+// interruptsVoters reports whether the fault has stopped honest voters or cut their links. Only then do receipts and
+// certificates show a recovery.
+func (f *Fault) interruptsVoters(w *World) bool {
+	if !kinds()[f.Name()].outage {
+		return false
+	}
+
+	isHonestVoter := func(n *Node) bool { return n.Votes && !w.lies(n.Region) }
+	hitsWholeRegions := f.cfg.Target == ""
+	return hitsWholeRegions || slices.ContainsFunc(f.victims, isHonestVoter)
 }
 
 // takesMajority reports whether the fault leaves a region without a majority of its voters, or cuts it off from a quorum of regions.

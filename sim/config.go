@@ -40,6 +40,9 @@ type Config struct {
 	// Laptops is the number of laptops that have joined the first region. They work before the workload of a [Plan].
 	Laptops int
 
+	// StartWithin spreads the start of the members over this time. Default: they all start at the same instant.
+	StartWithin time.Duration
+
 	// Seed determines the federation's keys, and with them which nodes connect to each other.
 	Seed uint64
 
@@ -99,6 +102,8 @@ func (c Config) validate() error {
 		return fmt.Errorf("sim: Regions is %d, want 1 to %d", c.Regions, RegionsMax)
 	case c.Voters < 1 || c.Voters > VotersMax:
 		return fmt.Errorf("sim: Voters is %d, want 1 to %d", c.Voters, VotersMax)
+	case c.StartWithin < 0 || c.StartWithin > time.Hour:
+		return fmt.Errorf("sim: StartWithin is %v, want 0 to 1h", c.StartWithin)
 	case c.Laptops < 0 || c.Laptops > laptopsMax:
 		return fmt.Errorf("sim: Laptops is %d, want 0 to %d", c.Laptops, laptopsMax)
 	case c.Members < 0 || c.Members > MembersMax:
@@ -121,6 +126,17 @@ func (c Config) members(region int) int {
 		n++
 	}
 	return n
+}
+
+// startsAfter returns when a node first starts. Voters start at once, and members in waves.
+func (c Config) startsAfter(n *Node) time.Duration {
+	if n.Votes {
+		return 0
+	}
+
+	const waves = 8
+	wave := time.Duration(1 + n.Index%waves)
+	return c.StartWithin * wave / waves
 }
 
 // nodes returns the total number of nodes.

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+
+	"github.com/bizra/bizra/fsm/federation"
 )
 
 // errNoTarget is returned by a fault that finds no node to affect.
@@ -73,14 +75,57 @@ func (f *Fault) regionCount(all int) int {
 	return max(1, f.cfg.Regions)
 }
 
+// isLie reports whether the fault makes regions lie.
+func (f *Fault) isLie() bool { return kinds()[f.Name()].did != "" }
+
+// toleratedBy reports whether a federation keeps its quorum of regions, and each region its majority, under the fault.
+func (f *Fault) toleratedBy(cfg Config) bool {
+	if f.isLie() {
+		liars := max(len(f.cfg.Named), f.regionCount(cfg.Regions))
+		return cfg.Regions-liars >= federation.Quorum(cfg.Regions)
+	}
+
+	switch f.cfg.Target {
+	case Leaders, Voters:
+		return 2*max(1, f.cfg.Nodes) < cfg.Voters
+	default:
+		return true
+	}
+}
+
+// checkRegions returns an error if the fault asks for a region that is not among all.
+func (f *Fault) checkRegions(all []string) error {
+	if f.cfg.Position > len(all) || f.cfg.Position < -len(all) {
+		return fmt.Errorf("sim: fault %s has position %d, but there are %d regions", f.Name(), f.cfg.Position, len(all))
+	}
+	for _, name := range f.cfg.Named {
+		if !slices.Contains(all, name) {
+			return fmt.Errorf("sim: fault %s names region %q, but the regions are %s to %s", f.Name(), name, all[0], all[len(all)-1])
+		}
+	}
+	return nil
+}
+
+// fixedRegions returns the regions that the fault asks for by position or by name. It returns none if they are drawn.
+func (f *Fault) fixedRegions(all []string) []string {
+	switch position := f.cfg.Position; {
+	case position > 0:
+		return []string{all[position-1]}
+	case position < 0:
+		return []string{all[len(all)+position]}
+	default:
+		return f.cfg.Named
+	}
+}
+
 // chooseRegions chooses the affected regions among those that do not lie.
 func (f *Fault) chooseRegions(w *World) []string {
-	if len(f.cfg.Named) > 0 {
-		f.regions = f.cfg.Named
+	f.regions = f.fixedRegions(w.names)
+	if len(f.regions) > 0 {
 		return f.regions
 	}
+
 	honest := slices.DeleteFunc(slices.Clone(w.names), w.lies)
-	f.regions = nil
 	for _, i := range f.random.Perm(len(honest))[:min(f.regionCount(len(w.names)), len(honest))] {
 		f.regions = append(f.regions, honest[i])
 	}

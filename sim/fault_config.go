@@ -12,16 +12,17 @@ import (
 
 // FaultConfig describes a fault and what it affects.
 type FaultConfig struct {
-	Kind    string        `yaml:"kind"`    // one of FaultKinds
-	Regions int           `yaml:"regions"` // number of affected regions; default: 1
-	Share   float64       `yaml:"share"`   // or the share of all regions, rounded down, at least 1
-	Named   []string      `yaml:"named"`   // or the regions by name
-	Target  string        `yaml:"target"`  // for faults of nodes: leaders, voters, members or all; the default depends on the kind
-	Nodes   int           `yaml:"nodes"`   // number of nodes in each region; default: 1
-	Part    float64       `yaml:"part"`    // or the share of its members, rounded down, at least 1; for faults of links the share of writes
-	Delay   time.Duration `yaml:"-"`       // the default depends on the kind
-	Turn    int           `yaml:"-"`       // for repeated faults: affect the n-th node, counted from 1; 0: a random one
-	Seed    uint64        `yaml:"-"`       // for random choices
+	Kind     string        `yaml:"kind"`     // one of FaultKinds
+	Regions  int           `yaml:"regions"`  // number of affected regions; default: 1
+	Share    float64       `yaml:"share"`    // or the share of all regions, rounded down, at least 1
+	Named    []string      `yaml:"named"`    // or the regions by name
+	Position int           `yaml:"position"` // or one region by its position: 1 is the first, -1 the last
+	Target   string        `yaml:"target"`   // for faults of nodes: leaders, voters, members or all; the default depends on the kind
+	Nodes    int           `yaml:"nodes"`    // number of nodes in each region; default: 1
+	Part     float64       `yaml:"part"`     // or the share of its members, rounded down, at least 1; for faults of links the share of writes
+	Delay    time.Duration `yaml:"-"`        // the default depends on the kind
+	Turn     int           `yaml:"-"`        // for repeated faults: affect the n-th node, counted from 1; 0: a random one
+	Seed     uint64        `yaml:"-"`        // for random choices
 }
 
 // Limits of a fault.
@@ -47,6 +48,8 @@ type kind struct {
 	part   float64
 	// everywhere makes the fault affect all regions by default.
 	everywhere bool
+	// outage marks a fault that stops nodes or cuts links, so that there is something to recover from.
+	outage bool
 	// begin starts the fault. It sets [Fault.end] if more must be undone than the rules of the network and crashed nodes.
 	begin func(f *Fault, w *World) error
 }

@@ -91,9 +91,9 @@ func (m *machineState) resume() {
 func diskFaults() map[string]kind {
 	return map[string]kind{
 		"slow-disk":    {what: "writes to Raft's log are slow", target: Voters, delay: 200 * time.Millisecond, begin: onMachines(slowDisk)},
-		"full-disk":    {what: "a disk is full, so its node accepts no proofs while it leads", target: Leaders, begin: onMachines(fullDisk)},
-		"failed-write": {what: "writes to Raft's log fail, which stops the node", target: Voters, begin: onMachines(failedWrite)},
-		"torn-tail":    {what: "a power failure interrupts a write to Raft's log", target: Voters, begin: tearWrite},
+		"full-disk":    {what: "a disk is full, so its node accepts no proofs while it leads", target: Leaders, outage: true, begin: onMachines(fullDisk)},
+		"failed-write": {what: "writes to Raft's log fail, which stops the node", target: Voters, outage: true, begin: onMachines(failedWrite)},
+		"torn-tail":    {what: "a power failure interrupts a write to Raft's log", target: Voters, outage: true, begin: tearWrite},
 	}
 }
 

@@ -16,9 +16,9 @@ func linkFaults() map[string]kind {
 		"duplication": {what: "gossip messages arrive twice", part: 0.2, everywhere: true, begin: onLinks(duplication)},
 		"reordering": {what: "gossip messages arrive out of order, and streams overtake each other", part: 0.2, delay: 50 * time.Millisecond, everywhere: true,
 			begin: onLinks(reordering)},
-		"cut-one-way": {what: "nodes receive, but nothing that they send arrives", target: Leaders, begin: cutOneWay},
-		"cut-region":  {what: "regions are cut off from the others", begin: cutRegion},
-		"halves":      {what: "the federation is split into halves", begin: halves},
+		"cut-one-way": {what: "nodes receive, but nothing that they send arrives", target: Leaders, outage: true, begin: cutOneWay},
+		"cut-region":  {what: "regions are cut off from the others", outage: true, begin: cutRegion},
+		"halves":      {what: "the federation is split into halves", outage: true, begin: halves},
 	}
 }
 

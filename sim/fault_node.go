@@ -14,10 +14,10 @@ import (
 
 func nodeFaults() map[string]kind {
 	return map[string]kind{
-		"crash":      {what: "a node loses power and starts again", target: Voters, begin: takeDown((*Node).Crash)},
-		"restart":    {what: "an operator stops a node and starts it again", target: Voters, begin: takeDown((*Node).Stop)},
-		"wipe":       {what: "a member starts again with an empty disk", target: Members, begin: takeDown(crashAndWipe)},
-		"pause":      {what: "a machine freezes for a while", target: Voters, begin: pause},
+		"crash":      {what: "a node loses power and starts again", target: Voters, outage: true, begin: takeDown((*Node).Crash)},
+		"restart":    {what: "an operator stops a node and starts it again", target: Voters, outage: true, begin: takeDown((*Node).Stop)},
+		"wipe":       {what: "a member starts again with an empty disk", target: Members, outage: true, begin: takeDown(crashAndWipe)},
+		"pause":      {what: "a machine freezes for a while", target: Voters, outage: true, begin: pause},
 		"slow-node":  {what: "a machine writes slowly to its disk and its network", target: Voters, delay: 100 * time.Millisecond, begin: slowNode},
 		"leap":       {what: "every wall clock leaps forward, also those of agents", delay: time.Hour, begin: leap},
 		"clock-skew": {what: "a wall clock is fast or slow", target: Voters, delay: 5 * time.Second, begin: onMachines(skewClock)},

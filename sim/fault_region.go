@@ -40,6 +40,7 @@ func lie(tell func(f *Fault, w *World, liars []*Liar) error) func(*Fault, *World
 		}
 		f.end = func() error {
 			for _, x := range liars {
+				x.telling.Wait()
 				x.silent.Store(false)
 				x.replacement.Store(nil)
 				x.ChangeTimes(nil)
@@ -73,33 +74,39 @@ func (w *World) leader(region string) (n *Node, err error) {
 	return n, err
 }
 
-// lastSeal returns the newest seal of a region.
+// lastSeal returns the newest seal of a region. It waits for the first one, which is late after a long election.
 func (w *World) lastSeal(region string) (seal *fsm.Seal, err error) {
-	n, err := w.leader(region)
-	if err != nil {
-		return nil, err
-	}
-	err = n.read(func(v *fsm.View) (err error) {
-		seal, err = v.LastSeal()
-		return err
+	err = w.Within(context.Background(), time.Minute, region+" to have a leader and a seal", func() (bool, error) {
+		leader := w.Leader(region)
+		if leader == nil {
+			return false, nil
+		}
+
+		err := leader.read(func(v *fsm.View) (err error) {
+			seal, err = v.LastSeal()
+			return err
+		})
+		return seal != nil, err
 	})
-	if err == nil && seal == nil {
-		err = fmt.Errorf("sim: region %s has no seal yet", region)
-	}
 	return seal, err
 }
 
-// tellEveryone sends messages to every region that does not lie.
+// tellEveryone sends messages to every region that does not lie. It returns at once, so that the workload goes on
+// during the lie. The end of the fault waits for the messages.
 func (l *Liar) tellEveryone(messages ...[]byte) {
-	for _, r := range l.world.names {
-		if l.world.lies(r) {
+	from := l.speaker()
+	for _, region := range l.world.names {
+		if l.world.lies(region) {
 			continue
 		}
-		for part := range slices.Chunk(messages, attest.ExchangeMessagesMax) {
-			if _, err := l.Tell(context.Background(), r, part...); err != nil {
-				l.world.Auditor.Note("%s could not send messages to %s: %v", l.Region, r, err)
+
+		l.telling.Go(func() {
+			for part := range slices.Chunk(messages, attest.ExchangeMessagesMax) {
+				if _, err := l.tellFrom(context.Background(), from, region, part); err != nil {
+					l.world.Auditor.Note("%s could not send messages to %s: %v", l.Region, region, err)
+				}
 			}
-		}
+		})
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 	"github.com/hashicorp/raft"
+	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm/certificate"
@@ -23,6 +24,7 @@ type Liar struct {
 	Region string
 
 	world       *World
+	telling     sync.WaitGroup              // messages on their way
 	lies        atomic.Int64                // number of lies sent
 	replacement atomic.Pointer[replacement] // for the entries that it serves
 	times       atomic.Pointer[func(millis int64) int64]
@@ -76,17 +78,30 @@ func (l *Liar) message(kind attest.Kind, payload []byte) []byte {
 
 // Tell sends messages from one of the region's hosts to every running voter of another region. It returns how many accepted them.
 func (l *Liar) Tell(ctx context.Context, region string, messages ...[]byte) (told int, err error) {
+	return l.tellFrom(ctx, l.speaker(), region, messages)
+}
+
+// speaker returns the host of a running voter of the region, or nil. Only the world's goroutine may call it.
+func (l *Liar) speaker() host.Host {
 	running := l.world.runningIn(l.Region)
 	if len(running) == 0 || !running[0].Votes {
+		return nil
+	}
+	return running[0].host
+}
+
+func (l *Liar) tellFrom(ctx context.Context, from host.Host, region string, messages [][]byte) (told int, err error) {
+	if from == nil {
 		return 0, errNotRunning
 	}
+
 	request := &attest.Exchange{Version: 1, Region: l.Region, Document: l.world.Fed.Document.Version, Messages: messages, Evidence: []string{}}
 	for _, n := range l.world.Voters(region) {
 		if n.Running() == nil {
 			continue
 		}
 		var response attest.Exchange
-		if e := p2p.CallLimit(ctx, running[0].host, n.ID, p2p.ProtocolAttest, attest.ExchangeBytesMax+32<<10, request, &response); e != nil {
+		if e := p2p.CallLimit(ctx, from, n.ID, p2p.ProtocolAttest, attest.ExchangeBytesMax+32<<10, request, &response); e != nil {
 			err = errors.Join(err, e)
 			continue
 		}

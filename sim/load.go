@@ -97,7 +97,7 @@ func (r *loadRun) run(ctx context.Context, w *World) error {
 	if r.Children == 0 {
 		rate += rate/(badEvery-1) + 2 // bad proofs come on top
 	}
-	k := newWork(w, Plan{Config: w.cfg, Work: Workload{Certificates: loadTurns * r.Seconds, Rate: rate, Duration: duration}})
+	k := newWork(w, Plan{Config: w.cfg, Work: Workload{Turns: loadTurns * r.Seconds, Rate: rate, Duration: duration}})
 	send, err := r.prepare(ctx, k)
 	if err != nil {
 		return err

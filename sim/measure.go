@@ -26,6 +26,7 @@ type measures struct {
 	numbers map[*Node]int
 	before  map[string]int64 // by region: entries certified before the workload, which restarted nodes report again
 	began   time.Time
+	ended   time.Time
 	traffic traffic
 	copies  gossip.Copies // of certificates: before the workload, and after end those of the run
 
@@ -68,6 +69,7 @@ func (m *measures) begin(w *World) {
 
 // end stops measuring the traffic. Certificates that arrive later are still recorded.
 func (m *measures) end() {
+	m.ended = time.Now()
 	m.traffic.counting.Store(false)
 	now := m.world.copies()
 	// The counters of a node start again when it restarts, so the sum may have fallen.
@@ -134,6 +136,21 @@ func (m *measures) certificates() (count int) {
 	defer m.mu.Unlock()
 	for _, of := range m.spread {
 		count += len(of)
+	}
+	return count
+}
+
+// honestCertificatesAfter counts the certificates that honest regions published after a second of the workload.
+func (m *measures) honestCertificatesAfter(seconds float64) (count int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for region, certificates := range m.spread {
+		for _, certificate := range certificates {
+			if certificate.at.Sub(m.began).Seconds() > seconds && !m.world.lies(region) {
+				count++
+			}
+		}
 	}
 	return count
 }

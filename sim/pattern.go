@@ -17,10 +17,13 @@ import (
 
 const patternTimeMax = 5 * time.Minute
 
-// timePatterns times patterns from up to four regions. The workload must have ended.
+// timePatterns times patterns from up to four honest regions to all honest nodes. The workload must have ended.
 func (r *run) timePatterns(ctx context.Context) (report.Timing, error) {
 	r.world.Auditor.observe.Store(nil) // the certificates that follow are not the workload's
-	return timePatterns(ctx, "a node", r.work.crews[:min(4, len(r.work.crews))], r.world.All())
+
+	from := r.work.crewsOf(false)
+	to := slices.DeleteFunc(r.world.All(), func(n *Node) bool { return !n.honest() })
+	return timePatterns(ctx, "a node", from[:min(4, len(from))], to)
 }
 
 // timePatterns times a pattern from one leaf under each middle federation, if the whole tree is alive.

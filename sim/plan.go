@@ -11,19 +11,21 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Limits and defaults of a plan.
 const (
-	certificatesDefault = 20
-	CertificatesMax     = 10_000
-	proofRateDefault    = 100 // per virtual second
-	ProofRateMax        = 100_000
-	durationDefaultMax  = time.Minute
-	DurationMax         = 24 * time.Hour
-	settleDefault       = 6 * time.Second
-	livenessDefault     = time.Minute
-	FaultsMax           = 1000
+	turnsDefault       = 20
+	TurnsMax           = 10_000
+	proofRateDefault   = 100 // per virtual second
+	ProofRateMax       = 100_000
+	durationDefaultMax = time.Minute
+	DurationMax        = 24 * time.Hour
+	settleDefault      = 6 * time.Second
+	livenessDefault    = time.Minute
+	sealMin            = 100 * time.Millisecond
+	FaultsMax          = 1000
 )
 
 // Plan describes a run: a federation, its workload, and the faults. Two runs of a plan differ only in how Go schedules
@@ -38,6 +40,9 @@ type Plan struct {
 
 	// Settle is the time from the start until the workload begins, for nodes to connect. Default: 6 s.
 	Settle time.Duration
+	// Seal is the seal interval. A region that a fault asks for by name or position seals twice as often. Default: it
+	// follows from the turns.
+	Seal time.Duration
 	// Liveness is the time after the last fault within which every committed proof must be attested, and every node must
 	// know it. Default: 1 min.
 	Liveness time.Duration
@@ -48,12 +53,13 @@ type Plan struct {
 }
 
 // Workload describes the agents' work: whole sessions, trades, and one bad proof in twenty, under the default constitution.
-// They submit proofs to one region for Duration / Certificates, then to the next one.
+// They submit proofs to one region for Duration / Turns, then to the next one. With short turns, all regions work at once.
 type Workload struct {
-	Certificates int           // default: 20. Only this many regions have work.
-	Rate         int           // proofs per virtual second; default: 100
-	Duration     time.Duration // default: a second per certificate, at most a minute
-	Trading      bool          // every second proof is a trade, instead of every tenth
+	Turns    int           // default: 20. At most this many regions have work.
+	Rate     int           // proofs per virtual second; default: 100
+	Duration time.Duration // default: a second per turn, at most a minute
+	Trading  bool          // every second proof is a trade, instead of every tenth
+	Patterns bool          // time patterns after the workload, even if there were faults
 
 	firstGate int // that a bad proof tries
 }
@@ -74,8 +80,8 @@ type Expect struct {
 func (p Plan) withDefaults() Plan {
 	p.Config = p.Config.withDefaults()
 	w := &p.Work
-	w.Certificates, w.Rate = cmp.Or(w.Certificates, certificatesDefault), cmp.Or(w.Rate, proofRateDefault)
-	w.Duration = cmp.Or(w.Duration, min(durationDefaultMax, time.Duration(w.Certificates)*time.Second))
+	w.Turns, w.Rate = cmp.Or(w.Turns, turnsDefault), cmp.Or(w.Rate, proofRateDefault)
+	w.Duration = cmp.Or(w.Duration, min(durationDefaultMax, time.Duration(w.Turns)*time.Second))
 	p.Settle, p.Liveness = cmp.Or(p.Settle, settleDefault), cmp.Or(p.Liveness, livenessDefault)
 	p.Name = cmp.Or(p.Name, "calm")
 	return p
@@ -84,14 +90,20 @@ func (p Plan) withDefaults() Plan {
 func (p Plan) validate() error {
 	w := p.Work
 	switch {
-	case w.Certificates < 1 || w.Certificates > CertificatesMax:
-		return fmt.Errorf("sim: Work.Certificates is %d, want 1 to %d", w.Certificates, CertificatesMax)
+	case p.Config.Regions < 1 || p.Config.Regions > RegionsMax:
+		return fmt.Errorf("sim: Regions is %d, want 1 to %d", p.Config.Regions, RegionsMax)
+	case w.Turns < 1 || w.Turns > TurnsMax:
+		return fmt.Errorf("sim: Work.Turns is %d, want 1 to %d", w.Turns, TurnsMax)
 	case w.Rate < 1 || w.Rate > ProofRateMax:
 		return fmt.Errorf("sim: Work.Rate is %d proofs a second, want 1 to %d", w.Rate, ProofRateMax)
 	case w.Duration < 0 || w.Duration > DurationMax:
 		return fmt.Errorf("sim: Work.Duration is %v, want at most %v", w.Duration, DurationMax)
 	case p.Settle < 0 || p.Liveness < 0:
 		return errors.New("sim: Settle and Liveness must not be negative")
+	case p.Seal != 0 && p.Seal < sealMin:
+		return fmt.Errorf("sim: Seal is %v, want at least %v", p.Seal, sealMin)
+	case p.turn() == 0:
+		return fmt.Errorf("sim: Work.Duration is %v, which is too short for %d turns", w.Duration, w.Turns)
 	case len(p.Faults) > FaultsMax:
 		return fmt.Errorf("sim: the plan has %d faults, at most %d are allowed", len(p.Faults), FaultsMax)
 	}
@@ -99,34 +111,50 @@ func (p Plan) validate() error {
 		if f.From < 0 || f.From > w.Duration || f.Until != 0 && f.Until < f.From {
 			return fmt.Errorf("sim: fault %s lasts from %v to %v: it must begin during the workload, which takes %v, and end later", f.Fault.Name(), f.From, f.Until, w.Duration)
 		}
+		if err := f.Fault.checkRegions(testfed.RegionNames(p.Config.Regions)); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
 // turn returns how long one region receives proofs before the next one does.
-func (p Plan) turn() time.Duration { return p.Work.Duration / time.Duration(p.Work.Certificates) }
+func (p Plan) turn() time.Duration { return p.Work.Duration / time.Duration(p.Work.Turns) }
 
 // proofs returns the number of proofs that the workload submits.
 func (p Plan) proofs() int { return int(p.Work.Duration.Seconds() * float64(p.Work.Rate)) }
 
 // workers returns the number of regions that have work.
-func (p Plan) workers() int { return min(p.Work.Certificates, p.Config.Regions) }
+func (p Plan) workers() int { return min(p.Work.Turns, p.Config.Regions) }
 
 // sealEvery returns a region's seal interval. Without faults, each region seals once its turn is over: the interval counts
 // from the election of its leader, before the nodes have settled. A region without work does not seal during the run. With
 // faults, leaders change and would start counting again, so all regions use the same interval.
 func (p Plan) sealEvery(number int) time.Duration {
 	switch {
+	case p.Seal > 0 && p.isVictim(number):
+		// A liar needs a checkpoint to contradict, and a new leader counts the interval from its election.
+		return p.Seal / 2
+	case p.Seal > 0:
+		return p.Seal
 	case p.isTree():
 		return time.Second
 	case len(p.Faults) > 0:
 		return max(time.Second, p.turn())
 	case p.idle(number):
 		return 2 * (p.Settle + p.Work.Duration + p.Liveness)
-	case p.Work.Certificates > p.Config.Regions:
+	case p.Work.Turns > p.Config.Regions:
 		return p.turn() * time.Duration(p.Config.Regions)
 	}
 	return p.Settle + time.Duration(number+1)*p.turn()
+}
+
+// isVictim reports whether a fault asks for a region by name or position.
+func (p Plan) isVictim(number int) bool {
+	all := testfed.RegionNames(p.Config.Regions)
+	return slices.ContainsFunc(p.Faults, func(f Planned) bool {
+		return slices.Contains(f.Fault.fixedRegions(all), all[number])
+	})
 }
 
 // Raft settings for quiet regions. By default, a leader sends each follower the commit index 20 times a second while there is
@@ -175,7 +203,7 @@ func Swarm(seed uint64) (Plan, error) {
 	voters := 3 + 2*rng.IntN(2)
 	p := Plan{Name: fmt.Sprintf("swarm-%d", seed), Liveness: swarmLiveness,
 		Config: Config{Regions: regions, Voters: voters, Nodes: regions * (voters + between(1, swarmMembersMax)), Seed: seed},
-		Work:   Workload{Certificates: regions * between(1, 3), Rate: between(4, 20), Duration: swarmDuration}}
+		Work:   Workload{Turns: regions * between(1, 3), Rate: between(4, 20), Duration: swarmDuration}}
 	liars := regions - federation.Quorum(regions) // at most this many
 	kinds := swarmKinds()
 	for range between(swarmFaultsMin, swarmFaultsMax) {

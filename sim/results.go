@@ -30,6 +30,7 @@ func (r *run) report() *report.Report {
 		Regions: cfg.Regions, Voters: voters, Quorum: federation.Quorum(cfg.Regions), Members: cfg.nodes() - voters, Routers: r.routers, VirtualSeconds: r.lasted.Seconds(),
 		Violations: len(r.broken), Broken: r.broken, Findings: r.findings, Faults: r.faults, Settings: settings(r.plan), Timeline: r.moments, Events: r.events,
 		Invariants: r.invariants(), Gini: r.gini, Memo: r.memo, Laptops: r.laptops, Machine: machine()}
+	rep.Easier = easier(r.plan)
 	if r.work == nil {
 		return rep // the run ended before the workload
 	}
@@ -94,6 +95,9 @@ func (r *run) lies() (list []report.Lie) {
 			continue
 		}
 		lie := report.Lie{Regions: slices.Sorted(slices.Values(f.Regions)), Did: did, At: f.From}
+		if f.TookEffect {
+			lie.CertificatesAfter = r.measure.honestCertificatesAfter(f.From)
+		}
 		found := func(at float64, by, what string) {
 			if lie.Found == nil || at < lie.Found.At {
 				lie.Found, lie.FoundBy = &report.Event{At: at, What: what}, by
@@ -174,8 +178,9 @@ func (p *Placement) certificateLimit(region string) time.Duration {
 type pair struct{ took, direct, shortest time.Duration }
 
 type pairs struct {
-	all     []pair
-	missing int
+	all            []pair
+	missing        int
+	missingInReach int // those for which distance allows nearBound
 }
 
 // pairs returns all pairs, without the nodes that published the certificates.
@@ -188,8 +193,11 @@ func (m *measures) pairs(places *Placement) (p pairs) {
 				case a.known[i] && n.Region == region && i == a.by:
 				case a.known[i]:
 					p.all = append(p.all, pair{a.took[i], places.OneWay(region, n.Region), places.Limit(region, n.Region)})
-				case n.Running() != nil && n.starts == 1:
+				case n.starts == 1 && n.honest() && a.at.Before(m.ended): // a later certificate may still be on its way
 					p.missing++
+					if places.Limit(region, n.Region) < nearBound {
+						p.missingInReach++
+					}
 				}
 			}
 		}
@@ -198,7 +206,7 @@ func (m *measures) pairs(places *Placement) (p pairs) {
 }
 
 func (p pairs) summary() (report.Spread, report.Timing) {
-	s := report.Spread{Pairs: len(p.all), Missing: p.missing, WithinFactor: spreadFactor}
+	s := report.Spread{Pairs: len(p.all), Missing: p.missing, InReach: p.missingInReach, WithinFactor: spreadFactor}
 	within := 0
 	var took, limit []time.Duration
 	var ratio []float64
@@ -206,6 +214,12 @@ func (p pairs) summary() (report.Spread, report.Timing) {
 		took, limit, ratio = append(took, x.took), append(limit, x.shortest), append(ratio, float64(x.took)/float64(max(1, x.shortest)))
 		if float64(x.took) <= spreadFactor*float64(x.direct)+float64(spreadMargin) {
 			within++
+		}
+		if x.shortest < nearBound {
+			s.InReach++
+		}
+		if x.took < nearBound {
+			s.InTime++
 		}
 		if x.shortest < nearLimit {
 			s.NearPairs++
@@ -283,11 +297,14 @@ func settings(p Plan) (list []report.Setting) {
 	}
 	first, last := p.sealEvery(0), p.sealEvery(p.workers()-1)
 	switch {
+	case p.Seal > 0:
+		add("seal interval", fmt.Sprintf("%v, or half of that in a region with a fault", p.Seal), "1s",
+			"each certificate costs time on every node")
 	case first != last:
 		add("seal interval", fmt.Sprintf("%v to %v, depending on the region; regions without work do not seal", first, last), "1s",
-			fmt.Sprintf("the plan asks for %d certificates, one after the other", p.Work.Certificates))
+			fmt.Sprintf("the plan asks for %d certificates, one after the other", p.Work.Turns))
 	case first != time.Second:
-		add("seal interval", first.String(), "1s", fmt.Sprintf("the plan asks for %d certificates", p.Work.Certificates))
+		add("seal interval", first.String(), "1s", fmt.Sprintf("the plan asks for %d certificates", p.Work.Turns))
 	}
 	var times region.Config
 	if p.times(p.Config.Regions-1, &times); times.HeartbeatTimeout == heartbeatQuiet {
@@ -307,5 +324,29 @@ func settings(p Plan) (list []report.Setting) {
 		add("laptops", "use HTTP over libp2p, with records in memory", "an outbox on disk", "there are thousands in one process")
 	}
 	add("wall clocks", "an hour forward before the workload", "steady", "so that an epoch of each market ends")
+	return list
+}
+
+// easier says in what a run is easier than a federation in production, or than the largest one that the simulator runs.
+func easier(p Plan) (list []string) {
+	if !p.Config.NoMemo {
+		list = append(list, "Identical work is shared between nodes: one verifies a signature or executes an entry, "+
+			"and the others reuse its result. The voters of a region each execute their own ledger.")
+	}
+	if p.Seal > time.Second {
+		text := fmt.Sprintf("Most regions seal every %v instead of every second", p.Seal)
+		if p.Seal > p.Work.Duration {
+			text += ", so one certificate covers all their work"
+		}
+		list = append(list, text+".")
+	}
+	if p.Config.StartWithin > 0 {
+		list = append(list, fmt.Sprintf("Members start over %v, not at the same instant.", p.Config.StartWithin))
+	}
+	if p.Name == ScenarioDefault {
+		list = append(list, fmt.Sprintf("The work lasts %v, and a certificate needs %d of %d regions. "+
+			"The scenario %s works for 20s, and needs 67 of 100 in its full size.",
+			p.Work.Duration, federation.Quorum(p.Config.Regions), p.Config.Regions, ScenarioTurns))
+	}
 	return list
 }

@@ -17,6 +17,12 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// Built-in scenarios that the program chooses by itself.
+const (
+	ScenarioDefault = "world"
+	ScenarioTurns   = "turns"
+)
+
 // Limits of a scenario file.
 const (
 	ScenarioBytesMax = 64 << 10
@@ -26,53 +32,47 @@ const (
 //go:embed scenarios/*.yaml
 var scenarioFiles embed.FS
 
-// Scenario is a scenario file. It describes a run in two sizes. Its seed may be changed before [Scenario.Plan].
+// Scenario is a scenario file. It describes a run in two sizes. Its seed and its sizes may be changed before [Scenario.Plan].
 type Scenario struct {
 	Name     string      `yaml:"name"`
 	About    string      `yaml:"about"`
 	Seed     uint64      `yaml:"seed"`
-	Small    sizeForm    `yaml:"small"` // for tests
-	Large    sizeForm    `yaml:"large"`
-	Settle   duration    `yaml:"settle"`
-	Liveness duration    `yaml:"liveness"`
-	Trading  bool        `yaml:"trading"` // see [Workload]
+	Small    Size        `yaml:"small"` // for tests
+	Large    Size        `yaml:"large"`
+	Start    Duration    `yaml:"start"` // see [Config.StartWithin]
+	Seal     Duration    `yaml:"seal"`  // see [Plan]
+	Settle   Duration    `yaml:"settle"`
+	Liveness Duration    `yaml:"liveness"`
+	Trading  bool        `yaml:"trading"`  // see [Workload]
+	Patterns bool        `yaml:"patterns"` // see [Workload]
 	Faults   []faultForm `yaml:"faults"`
 	Expect   Expect      `yaml:"expect"`
 }
 
-type sizeForm struct {
-	Nodes        int      `yaml:"nodes"`
-	Regions      int      `yaml:"regions"`
-	Laptops      int      `yaml:"laptops"`
-	Voters       int      `yaml:"voters"`
-	Certificates int      `yaml:"certificates"`
-	Rate         int      `yaml:"rate"`
-	Duration     duration `yaml:"duration"`
-	Tree         Tree     `yaml:"tree"`
-}
-
 type faultForm struct {
 	FaultConfig `yaml:",inline"`
-	At          duration `yaml:"at"`
-	For         duration `yaml:"for"`     // 0: until the workload ends
-	Every       duration `yaml:"every"`   // interval between repetitions
+	At          Duration `yaml:"at"`
+	For         Duration `yaml:"for"`     // 0: until the workload ends
+	Every       Duration `yaml:"every"`   // interval between repetitions
 	Times       int      `yaml:"times"`   // default: 1
 	InTurn      bool     `yaml:"in-turn"` // another node each time
-	Delay       duration `yaml:"delay"`
-	Only        string   `yaml:"only"` // small or large; default: both sizes
+	Delay       Duration `yaml:"delay"`
+	Only        string   `yaml:"only"`         // small or large; default: both sizes
+	IfTolerated bool     `yaml:"if-tolerated"` // leave the fault out if the federation is too small for it
 
 	line int // in the file
 }
 
-// duration is written as in 1m30s.
-type duration time.Duration
+// Duration is written as in 1m30s.
+type Duration time.Duration
 
-func (d *duration) UnmarshalYAML(n *yaml.Node) error {
+// UnmarshalYAML implements yaml.Unmarshaler.
+func (d *Duration) UnmarshalYAML(n *yaml.Node) error {
 	x, err := time.ParseDuration(n.Value)
 	if err != nil || n.Kind != yaml.ScalarNode {
 		return fmt.Errorf("line %d: %q is not a duration: write for example 500ms, 20s or 1m30s", n.Line, n.Value)
 	}
-	*d = duration(x)
+	*d = Duration(x)
 	return nil
 }
 
@@ -154,13 +154,26 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 	if large {
 		size, other = s.Large, "small"
 	}
-	p := Plan{Name: s.Name, Settle: time.Duration(s.Settle), Liveness: time.Duration(s.Liveness), Expect: s.Expect, Tree: size.Tree,
-		Config: Config{Nodes: size.Nodes, Regions: size.Regions, Voters: size.Voters, Laptops: size.Laptops, Seed: s.Seed},
-		Work:   Workload{Certificates: size.Certificates, Rate: size.Rate, Duration: time.Duration(size.Duration), Trading: s.Trading}}
+
+	p := Plan{
+		Name:     s.Name,
+		Config:   size.config(),
+		Work:     size.workload(),
+		Tree:     size.Tree,
+		Expect:   s.Expect,
+		Settle:   time.Duration(s.Settle),
+		Seal:     time.Duration(s.Seal),
+		Liveness: time.Duration(s.Liveness),
+	}
+	p.Config.Seed = s.Seed
+	p.Config.StartWithin = time.Duration(s.Start)
+	p.Work.Trading = s.Trading
+	p.Work.Patterns = s.Patterns
+
 	fail := func(format string, args ...any) (Plan, error) {
 		return Plan{}, fmt.Errorf("scenario %s: "+format, append([]any{s.Name}, args...)...)
 	}
-	if size.Nodes < 0 || size.Nodes > scenarioNodesMax {
+	if size.Nodes < 0 || size.Nodes > scenarioNodesMax && !p.isTree() {
 		return fail("nodes is %d, want at most %d", size.Nodes, scenarioNodesMax)
 	}
 	if b := s.Expect.Broken; b != "" && !slices.Contains(Invariants(), b) {
@@ -174,10 +187,13 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		if err != nil {
 			return fail("line %d: fault %d: %w", s.Faults[i].line, i+1, err)
 		}
+		if s.Faults[i].IfTolerated && !planned[0].Fault.toleratedBy(p.Config.withDefaults()) {
+			continue
+		}
 		p.Faults = append(p.Faults, planned...)
 	}
 	check := p.withDefaults()
-	if err := errors.Join(check.validate(), check.CheckSize()); err != nil {
+	if err := cmp.Or(check.CheckSize(), check.validate()); err != nil {
 		return fail("%w", err)
 	}
 	return p, nil

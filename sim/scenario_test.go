@@ -112,6 +112,9 @@ func checkLies(t *testing.T, scenario string, rep *report.Report) {
 		if l.Found == nil && slices.Contains([]string{"equivocation", "bad-entry", "colluders"}, scenario) {
 			t.Errorf("the lie was not found: %+v", l)
 		}
+		if scenario == ScenarioDefault && (l.ConvictedBy != rep.Honest() || l.CertificatesAfter < rep.Honest()) {
+			t.Errorf("the lie is %+v, want every honest region to convict it and to get a certificate afterwards", l)
+		}
 		if scenario == "equivocation" && (!slices.Equal(l.Convicted, l.Regions) || l.ConvictedBy != rep.Honest() || l.ConvictedAt <= l.At || rep.LiarProofs.Attested == 0) {
 			t.Errorf("want a conviction by every honest region, and earlier proofs that stay attested: %+v, %+v", l, rep.LiarProofs)
 		}
@@ -121,7 +124,7 @@ func checkLies(t *testing.T, scenario string, rep *report.Report) {
 // TestScenariosAreThere checks that the documented scenarios exist.
 func TestScenariosAreThere(t *testing.T) {
 	names := ScenarioNames()
-	for _, want := range []string{"calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping", "slow-disk", "clock-skew", "equivocation", "rewrite",
+	for _, want := range []string{"world", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping", "slow-disk", "clock-skew", "equivocation", "rewrite",
 		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot", "soak", "day", "market", "tree", "laptops"} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%s is missing", want)
@@ -151,6 +154,10 @@ func TestScenarioFiles(t *testing.T) {
 		"too often":                  {head + "faults:\n  - {kind: crash, for: 1ms, every: 1ms, times: 1001}\n", "line 5: fault 1: times is 1001"},
 		"negative times":             {head + "faults:\n  - {kind: crash, at: -1s}\n", "line 5: fault 1: at, for and every"},
 		"an unknown size":            {head + "faults:\n  - {kind: crash, only: tiny}\n", `line 5: fault 1: only is "tiny"`},
+		"no such position":           {head + "faults:\n  - {kind: crash, position: -5}\n", "has position -5, but there are 4 regions"},
+		"no such region":             {head + "faults:\n  - {kind: crash, named: [e]}\n", "the regions are a to d"},
+		"sealing too often":          {head + "seal: 1ns\n", "want at least 100ms"},
+		"starting too slowly":        {head + "start: 2h\n", "want 0 to 1h"},
 		"after the end":              {head + "faults:\n  - {kind: crash, at: 11s}\n", "fault crash lasts from 11s"},
 		"an unknown invariant":       {head + "expect: {broken: everything}\n", `there is no invariant "everything"`},
 		"too many nodes in all":      {"small: {nodes: 100001}\n", "nodes is 100001"},

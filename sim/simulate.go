@@ -139,13 +139,13 @@ type run struct {
 	laptops  *report.Laptops
 	gini     *float64
 	memo     []report.Memo
-	patterns report.Timing // measured only in a run without faults
+	patterns report.Timing // see [Workload.Patterns]
 }
 
 func newRun(plan Plan, ended func() error) *run {
 	r := &run{plan: plan, ended: ended, measure: newMeasures(), phases: make([]faultPhase, len(plan.Faults))}
 	for _, f := range plan.Faults {
-		r.faults = append(r.faults, report.Fault{Name: f.Fault.Name()})
+		r.faults = append(r.faults, report.Fault{Name: f.Fault.Name(), Lie: f.Fault.isLie()})
 	}
 	r.progress = Progress{Phase: PhaseFound, Nodes: plan.Config.nodes(), Proofs: plan.proofs()}
 	return r
@@ -205,7 +205,10 @@ func (r *run) simulate(ctx context.Context) (err error) {
 		r.update(func(p *Progress) { p.Phase = PhaseClose })
 		err = errors.Join(err, r.world.Close())
 	}()
-	if err = r.runPhases(ctx); err == nil && len(r.broken) == 0 && len(r.plan.Faults) == 0 {
+
+	err = r.runPhases(ctx)
+	wantsPatterns := len(r.plan.Faults) == 0 || r.plan.Work.Patterns
+	if err == nil && len(r.broken) == 0 && wantsPatterns {
 		r.patterns, err = r.timePatterns(ctx)
 	}
 	r.checkExpectations()
@@ -310,6 +313,7 @@ func (r *run) safety(ctx context.Context) error {
 			return err
 		}
 		r.work.submit(ctx, at)
+		r.update(func(p *Progress) { p.Submitted = r.work.sent }) // only this goroutine changes it
 		if at >= next {
 			next += time.Second
 			r.sample()
@@ -374,6 +378,9 @@ func (r *run) endFault(i int) error {
 	r.event("ends: " + f.Name())
 	err := f.End(r.world)
 	r.faults[i].Regions = f.regions
+	if f.Name() == "crash" && f.cfg.Target == Leaders {
+		r.faults[i].LeadersLost = f.TookEffect()
+	}
 	r.faults[i].Until, r.faults[i].Count, r.faults[i].TookEffect = r.elapsed().Seconds(), f.TookEffect(), f.TookEffect() > 0
 	return err
 }
@@ -389,7 +396,10 @@ func (r *run) liveness(ctx context.Context) error {
 		if !r.work.idle() {
 			return false, nil
 		}
-		if p := r.work.counts(); p.Attested < p.Committed || !r.measure.everywhere() {
+
+		proofs := r.work.counts()
+		r.update(func(p *Progress) { p.Attested = max(p.Attested, proofs.Attested) })
+		if proofs.Attested < proofs.Committed || !r.measure.everywhere() {
 			return false, nil
 		}
 		return r.world.caughtUp()

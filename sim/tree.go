@@ -72,7 +72,7 @@ func (p Plan) layout() (all []*branch) {
 		own := p
 		own.Config.Regions, own.Config.Nodes, own.Config.Seed = regions, nodes, p.Config.Seed*1_000_000+uint64(len(all))
 		own.Config.Dir, own.Config.Change = filepath.Join(p.Config.Dir, name), func(d *federation.Document) { d.Name = name }
-		own.Work.Certificates, own.Work.firstGate = regions*int(math.Ceil(p.Work.Duration.Seconds())), 3*len(all)
+		own.Work.Turns, own.Work.firstGate = regions*int(math.Ceil(p.Work.Duration.Seconds())), 3*len(all)
 		all = append(all, &branch{run: newRun(own, nil), name: name, depth: depth, alive: p.Tree.Out == "", anchors: map[string][]anchored{}, scanned: map[string]int64{}})
 		return all[len(all)-1]
 	}

@@ -63,6 +63,7 @@ type tally struct {
 	sentAt  []time.Time    // of each proof
 	acked   []timedProof
 	served  []servedRequest
+	due     int // calls of submit
 	dueBad  int // calls of submit that were used for bad proofs
 }
 
@@ -130,6 +131,7 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 	c.tally.sentAt = append(c.tally.sentAt, slices.Repeat([]time.Time{submitted}, len(sent))...)
 	due := min(len(sent), room)
 	k.ahead = due - 1
+	c.tally.due += due
 	if sent[0].gate != "" {
 		c.tally.dueBad += due
 	}

@@ -14,7 +14,7 @@ import (
 
 // twoRegions returns the cheapest plan in which proofs are attested: the first of two regions receives them for two seconds.
 func twoRegions(proofs int) Plan {
-	return Plan{Config: Config{Regions: 2, Voters: 1}, Work: Workload{Certificates: 1, Rate: proofs / 2, Duration: 2 * time.Second}}
+	return Plan{Config: Config{Regions: 2, Voters: 1}, Work: Workload{Turns: 1, Rate: proofs / 2, Duration: 2 * time.Second}}
 }
 
 // simulate runs a plan. Its callers do not run in parallel with other tests, whose larger worlds would count as growth of theirs.
@@ -57,7 +57,7 @@ func TestWorkload(t *testing.T) {
 // TestRegionsThatWorkAtOnce lets two regions take turns four times a second.
 func TestRegionsThatWorkAtOnce(t *testing.T) {
 	p := twoRegions(16)
-	p.Work.Certificates = 8
+	p.Work.Turns = 8
 	if rep, want := simulate(t, p), (report.Working{Regions: 2, AtOnce: 2, Share: 1}); rep.Working != want {
 		t.Errorf("regions with work: %+v, want %+v", rep.Working, want)
 	}
@@ -101,7 +101,7 @@ func TestTimeIsNoViolation(t *testing.T) {
 			func(p report.Proofs) bool { return p.Licensed > 0 && p.Licensed < p.Sessions }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, err := ReadScenario(strings.NewReader("small: {regions: 2, voters: 1, certificates: 1, rate: 20, duration: 18s}\nfaults: ["+c.fault+"]"), name)
+			s, err := ReadScenario(strings.NewReader("small: {regions: 2, voters: 1, turns: 1, rate: 20, duration: 18s}\nfaults: ["+c.fault+"]"), name)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,11 +1,13 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -85,14 +87,33 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 		}
 	}
 	w.leap(-cfg.behind)
-	for _, n := range w.All() {
-		if err := errors.Join(ctx.Err(), n.Start(ctx)); err != nil {
-			return w, err
-		}
-		cfg.started()
+	if err := w.startAll(ctx); err != nil {
+		return w, err
 	}
 	err = w.Await(ctx, "every region to be founded and its nodes to be ready", w.allReady())
 	return w, err
+}
+
+// startAll starts each node at its time.
+func (w *World) startAll(ctx context.Context) error {
+	nodes := w.All()
+	slices.SortStableFunc(nodes, func(a, b *Node) int {
+		return cmp.Compare(w.cfg.startsAfter(a), w.cfg.startsAfter(b))
+	})
+
+	began := time.Now()
+	for _, n := range nodes {
+		if wait := w.cfg.startsAfter(n) - time.Since(began); wait > 0 {
+			if err := periodic.Sleep(ctx, wait); err != nil {
+				return err
+			}
+		}
+		if err := errors.Join(ctx.Err(), n.Start(ctx)); err != nil {
+			return err
+		}
+		w.cfg.started()
+	}
+	return nil
 }
 
 // documentOf returns the version of the federation document that a certificate names, or the newest if there is no such version.

@@ -10,21 +10,24 @@ import (
 	"os"
 	"os/exec"
 	"slices"
-	"strconv"
 	"syscall"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/bizra/bizra/sim/report"
 )
 
 // child runs the simulation in another process, because memory and goroutines are measured per process.
-func (s *settings) child(cmd *cobra.Command) (*report.Report, error) {
+// The run gets the seed of s, and the given flags.
+func (s *settings) child(cmd *cobra.Command, flags ...string) (*report.Report, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("start a run: %w", err)
 	}
-	c := exec.CommandContext(cmd.Context(), self, s.arguments()...) //nolint:gosec // this program itself
+
+	args := append([]string{"--json", "--html=", fmt.Sprint("--seed=", s.seed)}, flags...)
+	c := exec.CommandContext(cmd.Context(), self, args...) //nolint:gosec // this program itself
 	c.Args[0] = os.Args[0]
 	// In its own process group, the child gets Ctrl-C only from this process, and only once.
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -39,27 +42,25 @@ func (s *settings) child(cmd *cobra.Command) (*report.Report, error) {
 	return &rep, cmd.Context().Err()
 }
 
-// arguments returns the command line for the other process.
-func (s *settings) arguments() []string {
-	args := []string{"--json", "--html=", "--seed=" + strconv.FormatUint(s.seed, 10), "--stall=" + s.stall.String(), "--memo=" + strconv.FormatBool(s.memo),
-		"--small=" + strconv.FormatBool(s.small)}
-	for _, f := range s.ofPlan() {
-		if s.scenario == "" || s.given(f.name) {
-			args = append(args, "--"+f.name+"="+f.value)
+// runFlags returns the flags that the user has given and that apply to each of several runs.
+func runFlags(cmd *cobra.Command) (flags []string) {
+	ofAllRuns := []string{"runs", "seed", "only", "json", "verbose", "html", "csv", "profile"}
+	cmd.Flags().Visit(func(flag *pflag.Flag) {
+		if !slices.Contains(ofAllRuns, flag.Name) {
+			flags = append(flags, "--"+flag.Name+"="+flag.Value.String())
 		}
-	}
-	if s.scenario != "" {
-		args = append(args, "--scenario="+s.scenario)
-	}
-	if s.swarm {
-		args = append(args, "--swarm")
-	}
-	return args
+	})
+	return flags
 }
 
 // repeat runs the plan several times with consecutive seeds, and shows how much the figures vary. The table and the HTML file describe the
 // first run that went wrong, or else the first one. The CSV file has all of them.
 func (s *settings) repeat(cmd *cobra.Command) (err error) {
+	// A wrong plan is reported once, and not as a run that failed.
+	if _, err := s.planned(); err != nil {
+		return err
+	}
+
 	var failedSeeds []uint64
 	defer func() { err = s.withCommands(err, failedSeeds...) }()
 
@@ -68,7 +69,7 @@ func (s *settings) repeat(cmd *cobra.Command) (err error) {
 	for i := 0; i < s.runs && err == nil; i++ {
 		one.seed = s.seed + uint64(i)
 		var rep *report.Report
-		if rep, err = one.child(cmd); rep != nil {
+		if rep, err = one.child(cmd, runFlags(cmd)...); rep != nil {
 			reports = append(reports, rep)
 			s.notef(cmd, "run %d of %d, seed %d: %.1f s, %d promises broken", i+1, s.runs, one.seed, rep.WallSeconds, rep.Violations)
 		}
@@ -81,6 +82,6 @@ func (s *settings) repeat(cmd *cobra.Command) (err error) {
 	}
 	runs := report.NewRuns(reports)
 	shown := reports[max(0, slices.IndexFunc(reports, func(r *report.Report) bool { return !r.OK() }))]
-	tables := func(w io.Writer) error { return errors.Join(shown.Table(w), runs.Table(w)) }
+	tables := func(w io.Writer) error { return errors.Join(s.text(shown)(w), runs.Table(w)) }
 	return cmp.Or(errors.Join(err, s.print(cmd, runs, tables), s.files(cmd, shown, reports...)), held(reports...))
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/sim/report"
 )
 
-// nodesSlow is the size from which a run begins with a warning.
+// nodesSlow is the size from which a run begins with a warning, and ends without stopping its nodes.
 const nodesSlow = 3000
 
 // once runs the simulation in this process.
@@ -25,10 +25,18 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	measure.TuneMemory(plan)
-	plan.LeaveRunning = plan.NodesAlive() >= nodesSlow
+
+	free := s.freeMemory()
+	if err := measure.CheckMemory(plan, free, s.plannedWith); err != nil {
+		return nil, err
+	}
+	adjustMemory := measure.TuneMemory(plan, free)
+
 	if nodes := plan.NodesAlive(); nodes >= nodesSlow {
-		s.notef(cmd, "Simulating %d nodes takes minutes and gigabytes of memory; --nodes 400 takes seconds.\nCtrl-C ends the run and prints the results so far.", nodes)
+		plan.LeaveRunning = true
+		neededGiB := float64(plan.MemoryNeeded()) / measure.GiB
+		s.notef(cmd, "Simulating %d nodes in about %.1f GiB of memory; --nodes 400 takes seconds.", nodes, neededGiB)
+		s.notef(cmd, "Ctrl-C ends the run and prints the results so far.")
 	}
 
 	endTrace, err := s.startTrace(&plan)
@@ -51,6 +59,7 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 	}
 	rep, err := sim.Simulate(cmd.Context(), plan, func(p sim.Progress) {
 		dog.Saw(p)
+		adjustMemory()
 		bar.show(p)
 		_ = profiles.Saw(p.Phase) // End returns the error
 	})

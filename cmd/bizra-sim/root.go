@@ -52,16 +52,18 @@ func newRootCommand() *cobra.Command {
 		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with the latencies
 between 33 cloud regions. Agents run whole sessions under the default constitution: each step passes the rules,
 FATE and a budget, and tool calls use licences from the region's market. One proof in twenty is made to fail one gate.
-A scenario also makes nodes crash, links fail or regions lie. An auditor checks the promises of the system, and the
-report shows the results. A promise that the run had no occasion to check reads "not checked".
+An auditor checks the promises of the system. A target is "Met" only if the run has tested it.
 
-Without flags, it simulates 10,000 nodes in 100 regions with 5 voters each, 100 proofs a second and
-20 certificates: 20 regions receive proofs, one after the other. This takes minutes and 5.5 GiB of memory.
+Without flags, it simulates 10,000 nodes in 33 regions, which all work at once. A leader loses power, and a
+region signs two checkpoints that contradict each other. This takes about 90 seconds on two cores, and 4.8 GiB
+of memory, because identical work is shared between nodes. The lie needs 4 regions, and the crash 3 voters.
+Other scenarios have other faults and sizes. Flags override what a scenario says.
 
 Exit codes: 0 no promise was broken; 1 a promise was broken, or the run failed or was interrupted; 2 invalid arguments.
 Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
-		Example: `  bizra-sim --nodes 10000                      # the default; takes minutes
-  bizra-sim --nodes 400 --certificates 8       # takes seconds
+		Example: `  bizra-sim --nodes 10000                      # the default
+  bizra-sim --nodes 400 --verbose              # takes seconds, and prints all figures
+  bizra-sim --scenario turns                   # 100 regions without faults; takes minutes
   bizra-sim --nodes 1000 --runs 5              # shows how much the figures vary
   bizra-sim --nodes 400 --json | jq '{refused_by_gate, fate_pass_rate, gini, propagation_ms}'
   bizra-sim --nodes 400 --seed 7 --html spread.html --csv spread.csv
@@ -77,7 +79,11 @@ Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
 	root.SilenceUsage, root.SilenceErrors = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok && errors.Is(err, strconv.ErrSyntax) {
-			return usagef("--%s %s: it must be a value such as %s", invalid.GetFlag().Name, invalid.GetValue(), invalid.GetFlag().DefValue)
+			example := invalid.GetFlag().DefValue
+			if example == "0" { // the default is computed
+				example = "5"
+			}
+			return usagef("--%s %s: it must be a value such as %s", invalid.GetFlag().Name, invalid.GetValue(), example)
 		}
 		return usage.Mark(err)
 	})
@@ -103,7 +109,7 @@ func (s *settings) simulate(cmd *cobra.Command) error {
 	if rep == nil {
 		return err
 	}
-	err = cmp.Or(errors.Join(err, s.print(cmd, rep, rep.Table), s.files(cmd, rep, rep)), held(rep))
+	err = cmp.Or(errors.Join(err, s.print(cmd, rep, s.text(rep)), s.files(cmd, rep, rep)), held(rep))
 	return s.withCommands(err, s.seed)
 }
 
@@ -113,6 +119,14 @@ func held(reports ...*report.Report) error {
 		return errNotHeld
 	}
 	return nil
+}
+
+// text returns the function that writes a report for the terminal.
+func (s *settings) text(rep *report.Report) func(io.Writer) error {
+	if s.verbose {
+		return rep.Table
+	}
+	return rep.Brief
 }
 
 // print writes a result as JSON or with its table function.

@@ -111,9 +111,8 @@ func (s *scaleSettings) renew(cmd *cobra.Command, runs *scale.Runs) (err error) 
 
 func (s *scaleSettings) measureTree(cmd *cobra.Command, runs *scale.Runs) error {
 	s.notef(cmd, "tree: the scenario in its small size")
-	one := newSettings()
-	one.scenario, one.small = treePart, true
-	rep, err := one.child(cmd)
+	one := settings{seed: 1}
+	rep, err := one.child(cmd, "--scenario", treePart, "--small")
 	if err != nil {
 		return err
 	}

@@ -1,11 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
-	"strconv"
 
 	"github.com/spf13/cobra"
 
@@ -13,20 +13,22 @@ import (
 	"github.com/bizra/bizra/sim"
 )
 
-// planned returns the plan from the flags, a scenario or a random draw.
+// planned returns the plan from a random draw, or from the scenario and the flags.
 func (s *settings) planned() (sim.Plan, error) {
-	switch {
-	case s.swarm && s.scenario != "":
-		return sim.Plan{}, usagef("--swarm creates a random scenario; remove --scenario")
-	case s.small && s.scenario == "":
-		return sim.Plan{}, usagef("--small needs --scenario")
-	case s.swarm:
-		p, err := sim.Swarm(s.seed)
-		p.Config.NoMemo = !s.memo
-		return p, err
-	case s.scenario == "":
-		return s.plan(), nil
+	if s.given("nodes") {
+		return s.plannedWith(s.nodes)
 	}
+	return s.plannedWith(0)
+}
+
+// plannedWith is planned with a number of nodes. With 0, it takes that of the scenario.
+func (s *settings) plannedWith(nodes int) (sim.Plan, error) {
+	if s.swarm {
+		plan, err := sim.Swarm(s.seed)
+		plan.Config.NoMemo = !s.memo
+		return plan, err
+	}
+
 	scenario, err := sim.LoadScenario(s.scenario)
 	if err != nil {
 		return sim.Plan{}, usage.Mark(err)
@@ -34,41 +36,43 @@ func (s *settings) planned() (sim.Plan, error) {
 	if s.given("seed") {
 		scenario.Seed = s.seed
 	}
-	p, err := scenario.Plan(!s.small)
-	if err != nil {
+
+	size := &scenario.Large
+	if s.small {
+		size = &scenario.Small
+	}
+	size.Nodes = cmp.Or(nodes, size.Nodes)
+	size.Regions = cmp.Or(s.regions, size.Regions)
+	size.Voters = cmp.Or(s.voters, size.Voters)
+	size.Turns = cmp.Or(s.turns, size.Turns)
+	size.Rate = cmp.Or(s.rate, size.Rate)
+	size.Duration = cmp.Or(sim.Duration(s.duration), size.Duration)
+	if err := s.setShare(&size.Tree); err != nil {
 		return sim.Plan{}, err
 	}
-	own := s.plan()
-	for _, f := range s.ofPlan() {
-		if s.given(f.name) {
-			f.take(&p, &own)
-		}
+
+	plan, err := scenario.Plan(!s.small)
+	if err != nil {
+		return sim.Plan{}, usage.Mark(err)
 	}
-	p.Config.NoMemo, p.Tree.Out, p.Tree.Replay = !s.memo, s.out, s.replay
-	if _, _ = fmt.Sscanf(s.share, "%d/%d", &p.Tree.Share, &p.Tree.Shares); s.share != "" && s.share != fmt.Sprintf("%d/%d", p.Tree.Share, p.Tree.Shares) {
-		return p, usagef("--share %s: write it like 0/10", s.share)
-	}
-	if err := p.CheckSize(); err != nil {
-		return p, usage.Mark(err)
-	}
-	return p, nil
+	plan.Config.NoMemo = !s.memo
+	return plan, nil
 }
 
-// planFlag is a flag that overrides a value of the scenario.
-type planFlag struct {
-	name, value string
-	take        func(to, from *sim.Plan)
-}
-
-func (s *settings) ofPlan() []planFlag {
-	return []planFlag{
-		{"nodes", strconv.Itoa(s.nodes), func(to, from *sim.Plan) { to.Config.Nodes = from.Config.Nodes }},
-		{"regions", strconv.Itoa(s.regions), func(to, from *sim.Plan) { to.Config.Regions = from.Config.Regions }},
-		{"voters", strconv.Itoa(s.voters), func(to, from *sim.Plan) { to.Config.Voters = from.Config.Voters }},
-		{"certificates", strconv.Itoa(s.certificates), func(to, from *sim.Plan) { to.Work.Certificates = from.Work.Certificates }},
-		{"rate", strconv.Itoa(s.rate), func(to, from *sim.Plan) { to.Work.Rate = from.Work.Rate }},
-		{"duration", s.duration.String(), func(to, from *sim.Plan) { to.Work.Duration = from.Work.Duration }},
+// setShare chooses the part of a tree that runs in this process.
+func (s *settings) setShare(tree *sim.Tree) error {
+	tree.Out = s.out
+	tree.Replay = s.replay
+	if s.share == "" {
+		return nil
 	}
+
+	// Sscanf ignores what follows the numbers.
+	_, err := fmt.Sscanf(s.share, "%d/%d", &tree.Share, &tree.Shares)
+	if err != nil || s.share != fmt.Sprintf("%d/%d", tree.Share, tree.Shares) {
+		return usagef("--share %s: write it like 0/10", s.share)
+	}
+	return nil
 }
 
 // described is the output of the scenarios command.

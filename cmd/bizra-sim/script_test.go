@@ -118,8 +118,13 @@ func TestCommands(t *testing.T) {
 func TestFlags(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ args, says string }{
-		{"--nodes 10 --regions 4 --voters 3", "must be 12 to"},
-		{"--nodes 1000000", "must be 500 to"},
+		{"--nodes 10 --regions 4 --voters 3", "want 12 to"},
+		{"--nodes 1000000", "want at most 100000"},
+		{"--nodes 0", "must be positive"},
+		{"--turns 0", "must be 1 to 10000"},
+		{"--memory -1", "a number of GiB"},
+		{"--duration 1s", "must begin during the workload"},
+		{"--nodes 3 --runs 2", "want 4 to"},
 		{"--regions 150 --nodes 1500", "must be 1 to 149"},
 		{"--regions -1", "must be 1 to 149"},
 		{"--voters 11", "must be 1 to 9"},
@@ -138,7 +143,7 @@ func TestFlags(t *testing.T) {
 		{"scale --nodes NaN", "must be 1 to 1e+12"},
 		{"scale --children 1", "must be 2 to"},
 		{"scale --measure twig", "must be all, or some of leaf, middle, root, tree"},
-		{"yardsticks --only 7", "must be one of 20, minute, 100, 30000, growth"},
+		{"yardsticks --only 7", "must be one of world, turns, minute, 100, 30000, growth"},
 	} {
 		var errOut strings.Builder
 		if code := run(t.Context(), strings.Fields(c.args), io.Discard, &errOut); code != exitUsage || !strings.Contains(errOut.String(), c.says) {
@@ -147,17 +152,54 @@ func TestFlags(t *testing.T) {
 	}
 }
 
-// TestShape checks the default distribution of nodes.
-func TestShape(t *testing.T) {
+// TestTheDefaultRunFitsAnySize checks the federation, and that it has the faults that it can tolerate.
+func TestTheDefaultRunFitsAnySize(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ nodes, regions, voters int }{
-		{10_000, 100, 5}, {30_000, 100, 5}, {3000, 30, 5}, {1000, 10, 5}, {400, 4, 5}, {100, 4, 5}, {20, 4, 5}, {19, 4, 3}, {12, 4, 3}, {11, 4, 1}, {4, 4, 1},
+	for args, want := range map[string]string{
+		"":                             "33 × 5 crash equivocate",
+		"--nodes 40000":                "40 × 5 crash equivocate",
+		"--nodes 1000":                 "10 × 5 crash equivocate",
+		"--nodes 20":                   "4 × 5 crash equivocate",
+		"--nodes 19":                   "4 × 3 crash equivocate",
+		"--nodes 11":                   "4 × 1 equivocate",
+		"--regions 149":                "149 × 5 crash equivocate",
+		"--nodes 30 --regions 3":       "3 × 5 crash",
+		"--nodes 1 --regions 1":        "1 × 1",
+		"--scenario turns":             "100 × 5",
+		"--certificates 8 --nodes 400": "4 × 5",
 	} {
 		s := &settings{}
-		s.flags(&cobra.Command{})
-		s.nodes = c.nodes
-		if err := s.check(); err != nil || s.regions != c.regions || s.voters != c.voters {
-			t.Errorf("%d nodes: %d regions of %d voters, %v; want %d of %d", c.nodes, s.regions, s.voters, err, c.regions, c.voters)
+		cmd := &cobra.Command{}
+		s.flags(cmd)
+		if err := errors.Join(cmd.ParseFlags(strings.Fields(args)), s.check()); err != nil {
+			t.Fatalf("check %q: %v", args, err)
+		}
+		plan, err := s.planned()
+		if err != nil {
+			t.Fatalf("plan %q: %v", args, err)
+		}
+
+		got := fmt.Sprintf("%d × %d", plan.Config.Regions, plan.Config.Voters)
+		for _, planned := range plan.Faults {
+			got += " " + planned.Fault.Name()
+		}
+		if got != want {
+			t.Errorf("%q gave the regions, voters and faults %q, want %q", args, got, want)
+		}
+	}
+}
+
+func TestTooLittleMemory(t *testing.T) {
+	t.Parallel()
+	for args, want := range map[string]string{
+		"--memory 2":                          "only 2 GiB are free.\nUse --nodes 3000, which fits",
+		"--memory 2 --scenario tree":          "which fits",
+		"--memory 1 --regions 149 --voters 9": "Use fewer regions",
+	} {
+		var errOut strings.Builder
+		code := run(t.Context(), strings.Fields(args), io.Discard, &errOut)
+		if code != exitFailure || !strings.Contains(errOut.String(), want) {
+			t.Errorf("%s ended with %d and %q, want %d and %q", args, code, errOut.String(), exitFailure, want)
 		}
 	}
 }

@@ -1,28 +1,27 @@
 package main
 
 import (
+	"math"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/sim"
+	"github.com/bizra/bizra/sim/measure"
 )
 
 // Defaults and limits of flags.
 const (
-	nodesDefault  = 10_000
-	regionNodes   = 100 // default number of nodes in a region
-	regionsLeast  = 4   // default; one region may fail
-	regionsMost   = 100 // default
-	votersDefault = 5
-	runsMax       = 100
-	stallDefault  = 5 * time.Minute
+	nodesDefault = 10_000
+	memoryMax    = 1 << 20 // GiB
+	runsMax      = 100
+	stallDefault = 5 * time.Minute
 )
 
 // settings contains the flags.
 type settings struct {
 	nodes, regions, voters int
-	certificates, rate     int
+	turns, rate            int
 	duration               time.Duration
 	seed                   uint64
 	runs                   int
@@ -30,7 +29,8 @@ type settings struct {
 	share, out, replay     string
 	swarm, memo, small     bool
 	given                  func(flag string) bool // whether the user has set a flag
-	json                   bool
+	json, verbose          bool
+	memory                 float64 // GiB; 0: what is free
 	csv, html              string
 	stall                  time.Duration
 	profile, trace         string
@@ -40,20 +40,23 @@ func (s *settings) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	s.given = f.Changed
 	f.IntVar(&s.nodes, "nodes", nodesDefault, "total number of nodes")
-	f.IntVar(&s.regions, "regions", 0, "number of regions (default: one for every 100 nodes, 4 to 100)")
-	f.IntVar(&s.voters, "voters", votersDefault, "voters in each region; the other nodes are members")
-	f.IntVar(&s.certificates, "certificates", 20, "number of certificates; regions receive proofs in as many turns")
-	f.IntVar(&s.rate, "rate", 100, "proofs per virtual second, in total")
-	f.DurationVar(&s.duration, "duration", 0, "virtual time of the workload (default: 1s for each certificate, at most 1m)")
+	f.IntVar(&s.regions, "regions", 0, "number of regions (in the default run: one for every 100 nodes, 4 to 33)")
+	f.IntVar(&s.voters, "voters", 0, "voters in each region; the other nodes are members (in the default run: 5)")
+	f.IntVar(&s.turns, "turns", 0, "regions receive proofs in this many turns (in the default run: 6 for each)")
+	f.IntVar(&s.turns, "certificates", 0, "time `N` certificates without faults; short for --scenario turns --turns N")
+	f.IntVar(&s.rate, "rate", 0, "proofs per virtual second, in total (in the default run: 400)")
+	f.DurationVar(&s.duration, "duration", 0, "virtual time of the workload (in the default run: 5s)")
 	f.Uint64Var(&s.seed, "seed", 1, "seed for topology, keys, placement, workload and faults")
 	f.IntVar(&s.runs, "runs", 1, "number of runs with consecutive seeds, to show how much the figures vary")
-	f.StringVar(&s.scenario, "scenario", "", "`name` of a built-in scenario, or a YAML file")
+	f.StringVar(&s.scenario, "scenario", sim.ScenarioDefault, "`name` of a built-in scenario, or a YAML file")
 	f.StringVar(&s.share, "share", "", "run only share `I/N` of a tree's leaves; I is 0 to N-1")
 	f.StringVar(&s.out, "out", "", "write the certificates of the share to this `directory`")
 	f.StringVar(&s.replay, "replay", "", "replay the shares in this `directory` into the parents of a tree")
 	f.BoolVar(&s.swarm, "swarm", false, "simulate a random small federation with random faults")
 	f.BoolVar(&s.small, "small", false, "run the scenario in its small size")
 	f.BoolVar(&s.memo, "memo", true, "compute identical results once for all nodes")
+	f.Float64Var(&s.memory, "memory", 0, "plan with this many `GiB` of memory (default: what is free)")
+	f.BoolVarP(&s.verbose, "verbose", "v", false, "print all figures before the summary")
 	f.BoolVar(&s.json, "json", false, "print JSON")
 	f.StringVar(&s.csv, "csv", "", "write the figures to this `file`")
 	f.StringVar(&s.html, "html", "bizra-sim.html", "write a report with plots to this `file`; empty to disable")
@@ -64,30 +67,39 @@ func (s *settings) flags(cmd *cobra.Command) {
 
 // check validates the flags and sets defaults that depend on other flags.
 func (s *settings) check() error {
-	if s.regions == 0 {
-		s.regions = min(regionsMost, max(regionsLeast, s.nodes/regionNodes))
+	if s.given("certificates") && !s.given("scenario") {
+		s.scenario = sim.ScenarioTurns
 	}
-	if s.voters == votersDefault && s.nodes < s.regions*s.voters && s.nodes >= s.regions {
-		s.voters = max(1, (s.nodes/s.regions-1)|1) // odd
+
+	for _, flag := range []struct {
+		name        string
+		value, most int
+	}{
+		{"regions", s.regions, sim.RegionsMax},
+		{"voters", s.voters, sim.VotersMax},
+		{"turns", s.turns, sim.TurnsMax},
+		{"certificates", s.turns, sim.TurnsMax},
+		{"rate", s.rate, sim.ProofRateMax},
+	} {
+		if s.given(flag.name) && (flag.value < 1 || flag.value > flag.most) {
+			return usagef("--%s %d: it must be 1 to %d", flag.name, flag.value, flag.most)
+		}
 	}
+
 	switch {
-	case s.regions < 1 || s.regions > sim.RegionsMax:
-		return usagef("--regions %d: it must be 1 to %d", s.regions, sim.RegionsMax)
-	case s.voters < 1 || s.voters > sim.VotersMax:
-		return usagef("--voters %d: it must be 1 to %d", s.voters, sim.VotersMax)
-	case s.scenario == "" && (s.nodes < s.regions*s.voters || s.nodes > s.regions*(s.voters+sim.MembersMax)):
-		return usagef("--nodes %d: with %d regions and %d voters in each, it must be %d to %d", s.nodes, s.regions, s.voters, s.regions*s.voters, s.regions*(s.voters+sim.MembersMax))
-	case s.certificates < 1 || s.certificates > sim.CertificatesMax:
-		return usagef("--certificates %d: it must be 1 to %d", s.certificates, sim.CertificatesMax)
-	case s.rate < 1 || s.rate > sim.ProofRateMax:
-		return usagef("--rate %d: it must be 1 to %d", s.rate, sim.ProofRateMax)
+	case s.nodes < 1:
+		return usagef("--nodes %d: it must be positive", s.nodes)
+	case math.IsNaN(s.memory) || s.memory < 0 || s.memory > memoryMax:
+		return usagef("--memory %v: it must be a number of GiB, such as 8", s.memory)
+	case s.swarm && s.given("scenario"):
+		return usagef("--swarm creates a random scenario; remove --scenario")
 	case s.duration < 0 || s.duration > sim.DurationMax:
 		return usagef("--duration %v: it must be 0 to %v", s.duration, sim.DurationMax)
 	case s.runs < 1 || s.runs > runsMax:
 		return usagef("--runs %d: it must be 1 to %d", s.runs, runsMax)
 	case (s.share == "") != (s.out == ""):
 		return usagef("--share and --out need each other")
-	case s.out+s.replay != "" && (s.scenario == "" || s.runs > 1 || s.out != "" && s.replay != ""):
+	case s.out+s.replay != "" && (!s.given("scenario") || s.runs > 1 || s.out != "" && s.replay != ""):
 		return usagef("use either --share or --replay, with --scenario tree and without --runs")
 	case s.trace != "" && s.runs > 1:
 		return usagef("--trace records one run; remove --runs")
@@ -97,8 +109,10 @@ func (s *settings) check() error {
 	return nil
 }
 
-// plan returns the plan that the flags describe.
-func (s *settings) plan() sim.Plan {
-	return sim.Plan{Config: sim.Config{Nodes: s.nodes, Regions: s.regions, Voters: s.voters, Seed: s.seed, NoMemo: !s.memo},
-		Work: sim.Workload{Certificates: s.certificates, Rate: s.rate, Duration: s.duration}}
+// freeMemory returns the bytes that the run may use.
+func (s *settings) freeMemory() int64 {
+	if s.memory > 0 {
+		return int64(s.memory * measure.GiB)
+	}
+	return measure.FreeMemory()
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -28,11 +29,11 @@ func newYardsticksCommand() *cobra.Command {
 	}
 	known = append(known, growthName)
 	c := &cobra.Command{Use: "yardsticks", Short: "Compare full-size runs with their limits",
-		Long: `yardsticks simulates 10,000 nodes with 20 certificates, the same with a workload of a minute, 10,000 nodes with
-100 certificates, 30,000 nodes, and growing numbers of nodes. It prints each figure with its limit, and exits with 1 if
+		Long: `yardsticks makes the default run, and then runs the scenario turns: as it is, for a minute, with 100 turns,
+with 30,000 nodes, and with growing numbers of nodes. It prints each figure with its limit, and exits with 1 if
 one is missed. The limits for wall time are for an idle machine with two processors.`,
 		Example: `  bizra-sim yardsticks
-  bizra-sim yardsticks --only 20,growth --json`,
+  bizra-sim yardsticks --only world,growth --json`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return s.yardsticks(cmd, known, only) }}
 	f := c.Flags()
@@ -54,13 +55,7 @@ func (s *settings) yardsticks(cmd *cobra.Command, known, only []string) error {
 		if !slices.Contains(only, y.Name) {
 			continue
 		}
-		one := newSettings()
-		one.nodes, one.certificates, one.duration, one.seed, one.stall = y.Nodes, y.Certificates, y.Work, s.seed, s.stall
-		if err := one.check(); err != nil {
-			return err
-		}
-		s.notef(cmd, "%d nodes, %d certificates", one.nodes, one.certificates)
-		rep, err := one.child(cmd)
+		rep, err := s.yardstickRun(cmd, y.Flags)
 		if err == nil && !s.json {
 			err = rep.Table(cmd.OutOrStdout())
 		}
@@ -87,22 +82,19 @@ func (s *settings) yardsticks(cmd *cobra.Command, known, only []string) error {
 
 // growth compares runs that differ only in the number of nodes.
 func (s *settings) growth(cmd *cobra.Command) (report.Yardstick, error) {
-	one := newSettings()
-	one.seed, one.stall, one.regions = s.seed, s.stall, growthRegions
 	var reports []*report.Report
-	for _, one.nodes = range []int{100, 300, 1000, 3000, 10_000} {
-		rep, err := one.child(cmd)
+	for _, nodes := range []int{100, 300, 1000, 3000, 10_000} {
+		rep, err := s.yardstickRun(cmd, fmt.Sprintf("--scenario turns --regions %d --nodes %d", growthRegions, nodes))
 		if err != nil {
 			return report.Yardstick{}, err
 		}
 		reports = append(reports, rep)
-		s.notef(cmd, "%d nodes: %.2f copies of a certificate per node", one.nodes, rep.Traffic.CopiesPerNodeCertificate)
+		s.notef(cmd, "%d nodes: %.2f copies of a certificate per node", nodes, rep.Traffic.CopiesPerNodeCertificate)
 	}
 	return report.MeasureGrowth(reports), nil
 }
 
-func newSettings() *settings {
-	s := &settings{}
-	s.flags(&cobra.Command{})
-	return s
+func (s *settings) yardstickRun(cmd *cobra.Command, flags string) (*report.Report, error) {
+	s.notef(cmd, "bizra-sim %s", flags)
+	return s.child(cmd, slices.Concat(runFlags(cmd), strings.Fields(flags))...)
 }

@@ -1,36 +1,127 @@
-// Package measure prepares a process for measuring a simulation: it tunes the garbage collector, writes profiles, and lists the full-size
-// runs with their limits. Its settings apply to the whole process, so package sim leaves them to the program.
+// Package measure prepares a process for measuring a simulation: it checks that the memory suffices, tunes the garbage
+// collector, writes profiles, and lists the full-size runs with their limits. Its settings apply to the whole process,
+// so package sim leaves them to the program.
 package measure
 
 import (
+	"fmt"
+	"math"
 	"os"
 	"runtime/debug"
+	"runtime/metrics"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+	"golang.org/x/sys/unix"
 
 	"github.com/bizra/bizra/sim"
+	"github.com/bizra/bizra/test/kit/proc"
 )
 
-// Settings of the garbage collector, unless GOGC or GOMEMLIMIT is set. Rare collections save time. The memory limit is what a run
-// of this size needs to collect rarely.
-const (
-	collectAtPercent     = 400
-	memoryLeastBytes     = 4 << 30
-	memoryLedgersBytes   = 96 << 20 // nodes share them
-	memoryPerLaptopBytes = 640 << 10
-	memoryPerNodeBytes   = 352 << 10
-	memoryPerCopyBytes   = 10 << 10 // for each node and certificate
-)
+// GiB is the unit in which users give memory.
+const GiB = 1 << 30
 
-// TuneMemory configures the garbage collector for a run.
-func TuneMemory(p sim.Plan) {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(collectAtPercent)
-	}
-	if os.Getenv("GOMEMLIMIT") == "" {
-		limit := max(memoryLeastBytes, memoryLedgersBytes+int64(p.Config.Laptops)*memoryPerLaptopBytes+
-			int64(p.NodesAlive())*int64(memoryPerNodeBytes+memoryPerCopyBytes*p.Work.Certificates))
-		if p.Tree != (sim.Tree{}) {
-			limit *= 2 // its federations share nothing, and all their regions work
+// FreeMemory returns the bytes that this process can get: the least that the machine, a container and `ulimit -v` allow.
+func FreeMemory() int64 {
+	free := uint64(math.MaxInt64)
+	for _, provider := range []memlimit.Provider{memlimit.FromSystem, memlimit.FromCgroup} {
+		if limit, err := provider(); err == nil {
+			free = min(free, limit)
 		}
-		debug.SetMemoryLimit(limit)
 	}
+	if available := proc.Bytes("meminfo", "MemAvailable"); available > 0 {
+		free = min(free, uint64(available))
+	}
+
+	var addresses unix.Rlimit
+	reserved := proc.Bytes("self/status", "VmSize")
+	if reserved > 0 && unix.Getrlimit(unix.RLIMIT_AS, &addresses) == nil {
+		free = min(free, addresses.Cur-uint64(reserved))
+	}
+	return int64(free) //nolint:gosec // at most MaxInt64
+}
+
+// CheckMemory returns an error if a plan needs more than the free bytes. The error names a number of nodes that fits.
+// To find one, CheckMemory calls resize for the same plan with fewer nodes.
+func CheckMemory(plan sim.Plan, free int64, resize func(nodes int) (sim.Plan, error)) error {
+	needed := plan.MemoryNeeded()
+	if needed <= free {
+		return nil
+	}
+
+	advice := "Use fewer regions or a shorter workload"
+	for nodes := roundBelow(plan.Config.Nodes); nodes > 0; nodes = roundBelow(nodes) {
+		smaller, err := resize(nodes)
+		if err == nil && smaller.MemoryNeeded() <= free {
+			advice = fmt.Sprintf("Use --nodes %d, which fits", nodes)
+			break
+		}
+	}
+
+	neededGiB := math.Ceil(10*float64(needed)/GiB) / 10
+	freeGiB := math.Round(100*float64(free)/GiB) / 100
+	return fmt.Errorf("this run needs about %v GiB of memory, but only %v GiB are free.\n%s. To try anyway, use --memory %v",
+		neededGiB, freeGiB, advice, neededGiB)
+}
+
+// roundBelow returns the largest number below n that has one significant digit, such as 9,000 for 10,000.
+func roundBelow(n int) int {
+	unit := 1
+	for 10*unit < n {
+		unit *= 10
+	}
+	return (n - 1) / unit * unit
+}
+
+// Settings of the garbage collector. A collection of 10,000 nodes takes seconds, so it must be rare.
+const (
+	budgetBytesMax   = 4 * GiB // garbage may fill the memory up to here
+	budgetShareMax   = 0.75    // of the free memory
+	garbageShareMin  = 0.2     // of the live memory
+	gcPercentMax     = 400
+	hugePagesAtBytes = GiB / 2 // smaller runs would gain little
+)
+
+// TuneMemory prepares the process for a plan that fits into the free bytes. The caller must call adjust several times
+// a second. GOGC or GOMEMLIMIT in the environment replace the tuning.
+func TuneMemory(plan sim.Plan, free int64) (adjust func()) {
+	if os.Getenv("GOGC") != "" {
+		return func() {}
+	}
+
+	budget := min(budgetBytesMax, budgetShareMax*float64(free))
+	if needed := plan.MemoryNeeded(); needed >= hugePagesAtBytes {
+		useHugePages(max(needed, int64(budget)))
+	}
+
+	percent := gcPercentMax
+	debug.SetGCPercent(percent)
+	if os.Getenv("GOMEMLIMIT") != "" {
+		return func() {}
+	}
+
+	return func() {
+		// Setting the percentage stops all goroutines.
+		if wanted := gcPercent(budget); wanted != percent {
+			percent = wanted
+			debug.SetGCPercent(percent)
+		}
+	}
+}
+
+// gcPercent returns the value of GOGC with which garbage fills the budget, in bytes. A run that needs more still gets
+// some room: under Go's own memory limit, it would collect without pause.
+func gcPercent(budget float64) int {
+	heap := readBytes("/gc/heap/live:bytes")
+	live := heap + readBytes("/memory/classes/heap/stacks:bytes")
+	room := max(budget-live, garbageShareMin*live)
+
+	// The percentage refers to what a collection scans; see https://go.dev/doc/gc-guide#GOGC.
+	scanned := max(1, heap+readBytes("/gc/scan/stack:bytes"))
+	return int(min(gcPercentMax, 100*room/scanned))
+}
+
+func readBytes(metric string) float64 {
+	samples := []metrics.Sample{{Name: metric}}
+	metrics.Read(samples)
+	return float64(samples[0].Value.Uint64())
 }

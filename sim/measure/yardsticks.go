@@ -1,26 +1,22 @@
 package measure
 
-import (
-	"time"
-
-	"github.com/bizra/bizra/sim/report"
-)
+import "github.com/bizra/bizra/sim/report"
 
 // Run is a run with limits for its figures.
 type Run struct {
-	Name                string
-	Nodes, Certificates int
-	Work                time.Duration // 0: the default for this number of certificates
-	Bounds              report.Bounds
+	Name   string
+	Flags  string // of bizra-sim
+	Bounds report.Bounds
 }
 
 // Yardsticks returns the full-size runs.
 func Yardsticks() []Run {
-	small := report.Bounds{WallSeconds: 135, WallMoonshot: 60, GiB: 5.5, GiBMoonshot: 3}
+	turns := report.Bounds{WallSeconds: 135, GiB: 5.5}
 	return []Run{
-		{Name: "20", Nodes: 10_000, Certificates: 20, Bounds: small},
-		{Name: "minute", Nodes: 10_000, Certificates: 20, Work: time.Minute, Bounds: small},
-		{Name: "100", Nodes: 10_000, Certificates: 100, Bounds: report.Bounds{WallSeconds: 315}},
-		{Name: "30000", Nodes: 30_000, Certificates: 20, Bounds: report.Bounds{GiB: 16}},
+		{Name: "world", Flags: "--nodes 10000", Bounds: report.Bounds{WallSeconds: 90, WallMoonshot: 60, GiB: 4.8, GiBMoonshot: 3}},
+		{Name: "turns", Flags: "--scenario turns", Bounds: turns},
+		{Name: "minute", Flags: "--scenario turns --duration 1m", Bounds: turns},
+		{Name: "100", Flags: "--scenario turns --turns 100", Bounds: report.Bounds{WallSeconds: 315}},
+		{Name: "30000", Flags: "--scenario turns --nodes 30000", Bounds: report.Bounds{GiB: 16}},
 	}
 }

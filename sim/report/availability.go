@@ -12,6 +12,8 @@ const (
 	certificateWithin = 30 * time.Second
 )
 
+const recoveryWithin = 5 * time.Minute
+
 // Request is an accepted request of valid proofs. Its times count from the beginning of the workload.
 type Request struct {
 	Proofs                     int
@@ -24,9 +26,11 @@ type Availability struct {
 	Due      int     `json:"due"`      // valid proofs, also those that could not be sent
 	Served   int     `json:"served"`   // had a receipt within 5 s
 	Attested int     `json:"attested"` // had a certificate within 30 s
-	// RecoverySeconds has a time for each fault from which the federation recovered. Unrecovered counts the other faults.
+	// RecoverySeconds has a time for each fault from which the federation recovered. Of the other faults,
+	// Untimed counts those after which the workload ended too soon to tell.
 	RecoverySeconds []float64 `json:"recovery_seconds"`
 	Unrecovered     int       `json:"unrecovered"`
+	Untimed         int       `json:"untimed"`
 }
 
 // Measure counts the requests of each region, and times the recovery from each given moment: it ends when every region has the
@@ -52,34 +56,95 @@ func (a *Availability) Measure(regions [][]Request, faults []time.Duration) {
 			}
 			last = max(last, first)
 		}
-		if last == never {
-			a.Unrecovered++
-		} else {
+
+		switch {
+		case last != never:
 			a.RecoverySeconds = append(a.RecoverySeconds, (last - from).Seconds())
+		case (from + recoveryWithin).Seconds() > a.Seconds:
+			a.Untimed++
+		default:
+			a.Unrecovered++
 		}
 	}
 }
 
-// targets judges availability and recovery. Only a whole day can meet or miss them.
+// targets judges availability and recovery. a may be nil.
 func (a *Availability) targets() []Target {
-	const day, recoveryMost, how = 24 * 60 * 60, 5 * 60, "To test it, use --scenario day."
-	up := Target{Name: "Availability of 99.9 %", Verdict: NotTested, Measured: "No", Of: "day with faults was simulated", Note: how}
-	back := up
-	back.Name = "Recovery within 5 minutes"
-	if a == nil || a.Due == 0 {
-		return []Target{up, back}
+	if a == nil {
+		a = &Availability{}
 	}
+	return []Target{a.availabilityTarget(), a.recoveryTarget()}
+}
+
+// availabilityTarget gives a verdict only on a whole day: some seconds cannot show 99.9 %.
+func (a *Availability) availabilityTarget() Target {
+	t := Target{
+		Name:     "Availability of 99.9 %",
+		Verdict:  NotTested,
+		Measured: "No",
+		Of:       "day with faults was simulated",
+		Note:     "To test it, use --scenario day.",
+	}
+	if a.Due == 0 {
+		return t
+	}
+
 	percent := func(n int) string { return sprintf("%v %%", math.Floor(1e5*float64(n)/float64(a.Due))/1e3) }
-	up.Measured, up.Of = percent(a.Served), sprintf("of %d valid proofs had a receipt within %.0f s", a.Due, receiptWithin.Seconds())
-	up.Value, up.Goal, up.GoalText = float64(a.Served)/float64(a.Due), 0.999, "99.9 %"
-	longest := slices.Max(append([]float64{0}, a.RecoverySeconds...))
-	scale := 1.1 * max(longest, recoveryMost)
-	back.Measured, back.Of = sprintf("%.0f s", math.Ceil(longest)), "at most, after "+share(len(a.RecoverySeconds), len(a.RecoverySeconds)+a.Unrecovered)+" faults"
-	back.Value, back.Goal, back.GoalText = longest/scale, recoveryMost/scale, "5 min"
-	if a.Seconds >= day {
-		verdicts := map[bool]string{true: Met, false: Missed}
-		up.Verdict, up.Note = verdicts[1000*a.Served >= 999*a.Due], sprintf("%s had a certificate within %.0f s.", percent(a.Attested), certificateWithin.Seconds())
-		back.Verdict, back.Note = verdicts[longest < recoveryMost && a.Unrecovered == 0], "The limit is 300 s, after every fault."
+	t.Measured = percent(a.Served)
+	t.Of = sprintf("of %d valid proofs had a receipt within %.0f s", a.Due, receiptWithin.Seconds())
+	t.Value = float64(a.Served) / float64(a.Due)
+	t.Goal = 0.999
+	t.GoalText = "99.9 %"
+	if a.Seconds < (24 * time.Hour).Seconds() {
+		return t
 	}
-	return []Target{up, back}
+
+	t.Verdict = Met
+	if 1000*a.Served < 999*a.Due {
+		t.Verdict = Missed
+	}
+	t.Note = sprintf("%s had a certificate within %.0f s.", percent(a.Attested), certificateWithin.Seconds())
+	return t
+}
+
+// recoveryTarget gives a verdict on the outages that happened.
+func (a *Availability) recoveryTarget() Target {
+	t := Target{
+		Name:     "Recovery within 5 minutes",
+		Verdict:  NotTested,
+		Measured: "No",
+		Of:       "recovery was timed",
+		Note:     "No voter failed or was cut off.",
+	}
+	outages := len(a.RecoverySeconds) + a.Unrecovered + a.Untimed
+	if outages == 0 {
+		return t
+	}
+
+	var longest float64
+	limit := recoveryWithin.Seconds()
+	if len(a.RecoverySeconds) > 0 {
+		longest = slices.Max(a.RecoverySeconds)
+		t.Measured = sprintf("%.0f s", math.Ceil(longest))
+		t.Of = "after the run's one outage"
+		if outages > 1 {
+			t.Of = "at most, after " + share(len(a.RecoverySeconds), outages) + " outages"
+		}
+
+		scale := 1.1 * max(longest, limit)
+		t.Value = longest / scale
+		t.Goal = limit / scale
+		t.GoalText = "5 min"
+	}
+
+	t.Note = "The limit is 300 s, after every outage."
+	switch {
+	case longest >= limit, a.Unrecovered > 0:
+		t.Verdict = Missed
+	case a.Untimed > 0:
+		t.Note = "The work ended too soon after an outage."
+	default:
+		t.Verdict = Met
+	}
+	return t
 }

@@ -38,8 +38,26 @@ func TestAvailabilityOfAKnownOutage(t *testing.T) {
 			t.Errorf("an outage of %d s gives %+v, want %s and %s", c.outage, got, c.up, c.back)
 		}
 		a.Seconds--
-		if got := a.targets(); got[0].Verdict != NotTested || got[1].Verdict != NotTested {
-			t.Errorf("less than a day gives %+v, want no verdicts", got)
+		if got := a.targets(); got[0].Verdict != NotTested || got[1].Verdict != c.back {
+			t.Errorf("less than a day gives %+v, want a verdict on recovery alone", got)
+		}
+	}
+}
+
+func TestRecoveryIsMetOnlyIfEveryOutageWasTimed(t *testing.T) {
+	requests := [][]Request{{{Proofs: 1, Sent: 2 * time.Second, Receipt: 3 * time.Second, Certificate: 4 * time.Second}}}
+	for _, c := range []struct {
+		outages []time.Duration
+		want    string
+	}{
+		{nil, NotTested},
+		{[]time.Duration{time.Second}, Met},
+		{[]time.Duration{time.Second, 3 * time.Second}, NotTested},
+	} {
+		a := &Availability{Seconds: 5, Due: 1}
+		a.Measure(requests, c.outages)
+		if got := a.recoveryTarget().Verdict; got != c.want {
+			t.Errorf("outages at %v and one request at 2 s gave %q, want %q", c.outages, got, c.want)
 		}
 	}
 }

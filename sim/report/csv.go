@@ -47,6 +47,8 @@ func (r *Report) figures() (list [][]string) {
 	add("spread", "pairs", float64(r.Spread.Pairs))
 	add("spread", "missing", float64(r.Spread.Missing))
 	add("spread", "within_part", r.Spread.WithinPart)
+	add("spread", "in_reach", float64(r.Spread.InReach))
+	add("spread", "in_time", float64(r.Spread.InTime))
 	add("spread", "near_pairs", float64(r.Spread.NearPairs))
 	add("spread", "near_late", float64(r.Spread.NearLate))
 	add("traffic", "messages_per_node", r.Traffic.MessagesPerNode)

@@ -76,6 +76,7 @@ type Report struct {
 	Findings   []string    `json:"findings"` // that the scenario expects
 	Faults     []Fault     `json:"faults"`
 	Settings   []Setting   `json:"settings"`
+	Easier     []string    `json:"easier"` // sentences on what the run makes easier for itself
 
 	ByRegion []Region `json:"by_region"`
 	Timeline []Moment `json:"timeline"`
@@ -106,6 +107,8 @@ type Lie struct {
 	Convicted   []string `json:"convicted"`
 	ConvictedBy int      `json:"convicted_by,omitempty"`         // number of honest regions
 	ConvictedAt float64  `json:"convicted_at_seconds,omitempty"` // when the last of them recorded it
+	// CertificatesAfter counts the certificates of honest regions since the lie. It is 0 if the lie reached nobody.
+	CertificatesAfter int `json:"certificates_after"`
 }
 
 // Example describes how one certificate spread: the median one, by the time that it took to its last node.
@@ -198,6 +201,9 @@ type Spread struct {
 	// WithinPart is the share of pairs that took at most WithinFactor times the direct latency + 10 ms.
 	WithinFactor float64 `json:"within_factor"`
 	WithinPart   float64 `json:"within_part"`
+	// InReach counts the pairs whose distance allows less than 100 ms, also missing ones. InTime of them took less.
+	InReach int `json:"in_reach"`
+	InTime  int `json:"in_time"`
 	// NearPairs have a limit below 80 ms. NearLate of them took 100 ms or longer.
 	NearPairs int     `json:"near_pairs"`
 	NearLate  int     `json:"near_late"`
@@ -300,12 +306,14 @@ func (r *Report) Count(status string) (n int) {
 
 // Fault is an injected fault.
 type Fault struct {
-	Name       string   `json:"name"`
-	Count      int      `json:"count"`
-	TookEffect bool     `json:"took_effect"`
-	From       float64  `json:"from_seconds"` // virtual, since the workload began
-	Until      float64  `json:"until_seconds"`
-	Regions    []string `json:"regions"` // empty if the fault chose none
+	Name        string   `json:"name"`
+	Count       int      `json:"count"`
+	TookEffect  bool     `json:"took_effect"`
+	From        float64  `json:"from_seconds"` // virtual, since the workload began
+	Until       float64  `json:"until_seconds"`
+	Regions     []string `json:"regions"`                // empty if the fault chose none
+	Lie         bool     `json:"lie,omitempty"`          // see [Report.Lies]
+	LeadersLost int      `json:"leaders_lost,omitempty"` // that lost power
 }
 
 // Setting is a setting that differs from that of a node started by `bizra node`.

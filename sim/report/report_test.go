@@ -27,15 +27,18 @@ func full() *Report {
 		VirtualSeconds: 40, WallSeconds: 100.5, CPUSeconds: 190, PeakRSSBytes: 4 << 30, GoroutinesMax: 400_000,
 		Phases:     []Phase{{"founding", 20, 38}, {"settling", 30.5, 60}, {"working", 50, 92}},
 		Machine:    Machine{CPUs: 2, Model: "A Processor Of Some Name", Memory: 16 << 30, Go: "go1.26", OS: "linux", Arch: "amd64"},
-		Invariants: []Invariant{{"no contradicting certificates", 200_000, 0}, {"committed proofs survive", 12, 1}},
-		Faults:     []Fault{{"halves", 3, true, 2, 8, nil}, {"a fault without effect", 0, false, 3, 3, []string{"r001"}}},
+		Invariants: []Invariant{{"no contradicting certificates", 200_000, 0}, {"committed proofs survive", 12, 1}, {"Gini within its limit", 4, 0}},
+		Faults: []Fault{
+			{Name: "halves", Count: 3, TookEffect: true, From: 2, Until: 8},
+			{Name: "a fault without effect", From: 3, Until: 3, Regions: []string{"r001"}},
+		},
 		Settings:   []Setting{{"seal interval", "16s", "1s", "twenty certificates are asked for"}},
 		Memo:       []Memo{{"certificate", 20, 199_980}},
 		Violations: 1, Broken: []Violation{{Invariant: "committed proofs survive", At: 12.5, What: "entry 7 of r003 is lost", Last: []Event{{12.4, "begins: halves"}, {12.5, "r003-2 crashes"}}}},
 		Findings: []string{"no quorum while two thirds were silent"},
 		Events:   []Event{{12.4, "begins: halves"}, {12.5, "broken: committed proofs survive"}},
 		Traffic:  Traffic{MessagesPerNode: 1234.5, BytesPerNode: 1 << 20, Copies: 300_000, Duplicates: 100_000, CopiesPerNodeCertificate: 1.5, DuplicatesPerDelivery: 0.5, Protocols: []Protocol{{"/bizra/gossip/1.0.0", 12_345_678, 1 << 33}}},
-		Spread:   Spread{Pairs: 199_980, WithinFactor: 1.25, WithinPart: 0.993, NearPairs: 70_000, NearLate: 3},
+		Spread:   Spread{Pairs: 199_980, WithinFactor: 1.25, WithinPart: 0.993, NearPairs: 70_000, NearLate: 3, InReach: 100_000, InTime: 99_999},
 		Example: &Example{Region: "r001", Size: 9, From: "eu-central-1",
 			Places: map[string]Arrival{"eu-central-1": {300, 300, 2}, "ap-southeast-2": {300, 300, 128}, "ap-northeast-1": {Nodes: 300}}},
 	}
@@ -68,7 +71,7 @@ func TestTable(t *testing.T) {
 	}
 	for _, want := range []string{"10,000 (10,000 running GossipSub routers)", "2,000 submitted, 1,999 committed", "199,980 reused", "took effect 3 times",
 		"took no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 promise broken", "begins: halves", "r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30 %",
-		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions"} {
+		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions", "99.9 % of the deliveries took less"} {
 		if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {
 			t.Errorf("the table lacks %q:\n%s", want, b.String())
 		}
@@ -187,24 +190,26 @@ func TestPlaces(t *testing.T) {
 func TestSummary(t *testing.T) {
 	t.Parallel()
 	const calm = "10,000 nodes in 100 regions attested all 1,999 valid proofs, refused all 2 bad ones and lost none."
-	lie := Lie{Regions: []string{"r007"}, Did: "rewrote history", At: 10}
+	lie := Lie{Regions: []string{"r007"}, Did: "rewrote history", At: 10, CertificatesAfter: 1}
 	for name, c := range map[string]struct {
 		change           func(*Report)
 		begins, verdicts string // verdicts: + is met, - is missed, ? is not tested
 	}{
-		"calm":          {func(*Report) {}, calm, "++-++"},
-		"small":         {func(r *Report) { r.Nodes = 400 }, "400 nodes in", "?+-++"},
-		"fast":          {func(r *Report) { r.PropagationMS.P99 = 99 }, calm, "+++++"},
+		"calm":          {func(*Report) {}, calm, "+?-++"},
+		"small":         {func(r *Report) { r.Nodes = 400 }, "400 nodes in", "??-++"},
+		"fast":          {func(r *Report) { r.PropagationMS.P99 = 99 }, calm, "+?+++"},
 		"fast but near": {func(r *Report) { r.PropagationMS.P99, r.Regions, r.Quorum = 99, 3, 3 }, "10,000 nodes in 3 regions", "+??++"},
-		"fast but lost": {func(r *Report) { r.PropagationMS.P99, r.Spread.Missing = 99, 3000 }, calm, "++-++"},
-		"unfair":        {func(r *Report) { r.Gini, r.FatePassRate = new(0.351), new(0.99999) }, calm, "++---"},
-		"no work":       {func(r *Report) { r.Gini, r.FatePassRate = nil, nil }, calm, "++-??"},
-		"faults":        {func(r *Report) { r.Faults = full().Faults }, "The run had 2 faults; 10,000 nodes", "++-++"},
+		"fast but lost": {func(r *Report) { r.PropagationMS.P99, r.Spread.Missing = 99, 3000 }, calm, "+?-++"},
+		"unfair":        {func(r *Report) { r.Gini, r.FatePassRate = new(0.351), new(0.99999) }, calm, "+?---"},
+		"no work":       {func(r *Report) { r.Gini, r.FatePassRate = nil, nil }, calm, "+?-??"},
+		"faults":        {func(r *Report) { r.Faults = full().Faults }, "The run had 1 fault; 10,000 nodes", "+?-++"},
 		"interrupted":   {func(r *Report) { r.Interrupted = true }, "The run was interrupted", "??-??"},
 		"failed":        {func(r *Report) { r.Failure = "the disk is full" }, "The run of 10,000 nodes in 100 regions failed: the disk is full.", "-?-??"},
 		"broken":        {func(r *Report) { r.Violations, r.Broken, r.Lies = 1, full().Broken, []Lie{lie} }, "The promise “committed proofs survive” was broken", "---??"},
-		"a liar":        {func(r *Report) { r.Lies = []Lie{lie} }, "Region r007 rewrote history; the 99 honest regions attested all 1,999", "++-++"},
-		"a stall":       {func(r *Report) { r.Lies, r.Findings = []Lie{lie}, []string{"stalled"} }, "Region r007 rewrote history, so attestation stalled", "+--++"},
+		"a liar":        {func(r *Report) { r.Lies = []Lie{lie} }, "Among 10,000 nodes, region r007 rewrote history; the 99 honest regions attested all 1,999", "++-++"},
+		"a last lie":    {func(r *Report) { r.Lies = []Lie{{Regions: lie.Regions}} }, "Among 10,000 nodes", "+?-++"},
+		"no epoch":      {func(r *Report) { r.Invariants[2].Checks = 0 }, calm, "+?-?+"},
+		"a stall":       {func(r *Report) { r.Lies, r.Findings = []Lie{lie}, []string{"stalled"} }, "Among 10,000 nodes, region r007 rewrote history, so attestation stalled", "+--++"},
 		"colluders": {func(r *Report) { r.Lies, r.Invariants[0].Violations = []Lie{lie}, 1 },
 			"The promise “no contradicting certificates” was broken, as the scenario expects: region r007", "?--??"},
 	} {
@@ -220,12 +225,12 @@ func TestSummary(t *testing.T) {
 			t.Errorf("%s: %q with verdicts %s, want %q with %s??", name, r.Summary(), verdicts, c.begins, c.verdicts)
 		}
 		var text, page, asJSON bytes.Buffer
-		if err := errors.Join(r.Table(&text), r.HTML(&page), json.NewEncoder(&asJSON).Encode(r)); err != nil {
+		if err := errors.Join(r.Brief(&text), r.HTML(&page), json.NewEncoder(&asJSON).Encode(r)); err != nil {
 			t.Fatal(err)
 		}
-		if s := r.Summary(); !strings.HasPrefix(strings.Join(strings.Fields(text.String()), " "), s) || !strings.Contains(page.String(), ">"+s+"</h1>") ||
+		if s := r.Summary(); !strings.Contains(strings.Join(strings.Fields(text.String()), " "), s) || !strings.Contains(page.String(), ">"+s+"</h1>") ||
 			!strings.HasPrefix(asJSON.String(), `{"summary":"`+s) {
-			t.Errorf("%s: a format does not begin with %q", name, s)
+			t.Errorf("%s: a format lacks %q", name, s)
 		}
 	}
 }
@@ -234,7 +239,7 @@ func TestSummary(t *testing.T) {
 func TestEmpty(t *testing.T) {
 	t.Parallel()
 	r := &Report{Schema: Schema, Interrupted: true}
-	for _, write := range []func(io.Writer) error{r.Table, r.HTML, func(w io.Writer) error { return CSV(w, r) }, NewRuns(nil).Table, NewRuns([]*Report{r}).Table} {
+	for _, write := range []func(io.Writer) error{r.Brief, r.Table, r.HTML, func(w io.Writer) error { return CSV(w, r) }, NewRuns(nil).Table, NewRuns([]*Report{r}).Table} {
 		var b bytes.Buffer
 		if err := write(&b); err != nil || b.Len() == 0 || strings.Contains(b.String(), "NaN") {
 			t.Errorf("%v, %q", err, b.String())

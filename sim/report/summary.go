@@ -29,11 +29,15 @@ func (r *Report) Summary() string {
 	case broken != "":
 		return sprintf("The promise “%s” was broken, as the scenario expects: %s.", broken, cmp.Or(r.lied(), "see the faults"))
 	}
-	var before string
+
+	before := words.Capital(r.failed())
 	if len(r.Lies) > 0 {
-		before, world = words.Capital(r.lied()), "the "+count(r.Honest(), "honest region")
-	} else if len(r.Faults) > 0 {
-		before = "The run had " + count(len(r.Faults), "fault")
+		before = "Among " + count(r.Nodes, "node") + ", "
+		if failed := r.failed(); failed != "" {
+			before += failed + ", and "
+		}
+		before += r.lied()
+		world = "the " + count(r.Honest(), "honest region")
 	}
 	switch {
 	case len(r.Findings) > 0:
@@ -53,6 +57,26 @@ func (r *Report) Summary() string {
 		did = append(did, "lost none")
 	}
 	return before + world + " " + words.List(did) + "."
+}
+
+// failed says what went wrong apart from lies, or returns "".
+func (r *Report) failed() string {
+	var faults, leaders int
+	for _, f := range r.Faults {
+		if f.TookEffect && !f.Lie {
+			faults++
+			leaders += f.LeadersLost
+		}
+	}
+
+	switch {
+	case faults == 0:
+		return ""
+	case faults == 1 && leaders == 1:
+		return "a leader lost power"
+	default:
+		return "the run had " + count(faults, "fault")
+	}
 }
 
 // lied says who lied, and whether that was found.
@@ -170,31 +194,57 @@ func (r *Report) nodesTarget() Target {
 }
 
 func (r *Report) consensusTarget() Target {
-	quorum, liars, spare := float64(r.Quorum)/float64(max(1, r.Regions)), r.Regions-r.Honest(), r.Regions-r.Quorum
-	t := Target{Name: "BFT consensus by 2/3 + 1", Verdict: Met, Measured: sprintf("%d of %d", r.Quorum, r.Regions), Of: "regions signed each certificate", Value: quorum, Goal: quorum,
-		GoalText: sprintf("quorum %d", r.Quorum), Note: "No region lied here; one does with --scenario equivocation."}
-	if liars > 0 {
-		t.Measured, t.Of, t.Value = sprintf("%d of %d", r.Honest(), r.Regions), "regions were honest", float64(r.Honest())/float64(r.Regions)
-		t.Note = sprintf("%d lied; the promises are made for at most %d.", liars, spare)
+	liars := r.Regions - r.Honest()
+	tolerated := r.Regions - r.Quorum
+	regions := float64(max(1, r.Regions))
+	t := Target{
+		Name:     "BFT consensus by 2/3 + 1",
+		Verdict:  NotTested,
+		Measured: sprintf("%d of %d", r.Honest(), r.Regions),
+		Of:       "regions were honest",
+		Value:    float64(r.Honest()) / regions,
+		Goal:     float64(r.Quorum) / regions,
+		GoalText: sprintf("quorum %d", r.Quorum),
 	}
-	switch status := r.status("contradicting"); {
-	case status == StatusBroken, liars > 0 && r.Violations+len(r.Findings) > 0:
+
+	contradicted := r.status("contradicting") == StatusBroken
+	liarsDidHarm := liars > 0 && r.Violations+len(r.Findings) > 0
+	certifiedDespiteLie := slices.ContainsFunc(r.Lies, func(l Lie) bool { return l.CertificatesAfter > 0 })
+	switch {
+	case contradicted, liarsDidHarm:
 		t.Verdict = Missed
-		t.Note = sprintf("%d lied; the limit is %d.", liars, spare)
-	case status == StatusNotChecked:
-		t.Verdict, t.Of, t.Note = NotTested, "regions make a quorum", "The run had no certificate."
-		t.Measured = sprintf("%d of %d", r.Quorum, r.Regions)
-	case spare == 0:
-		t.Verdict, t.Note = NotTested, "To tolerate a liar, use --regions 4 or more."
+		t.Note = sprintf("%d lied; the limit is %d.", liars, tolerated)
+	case tolerated == 0:
+		t.Note = "To test it, use --regions 4 or more."
+	case liars == 0:
+		t.Note = "Nobody lied; one does in the default run."
+	case !certifiedDespiteLie:
+		t.Note = "No certificate followed a lie."
+	default:
+		t.Verdict = Met
+		t.Of = sprintf("regions were honest, %d needed", r.Quorum)
+		t.Note = sprintf("%d lied; the promises are made for at most %d.", liars, tolerated)
 	}
 	return t
+}
+
+// distance says what distance costs, and how often gossip met its target where distance allows that.
+func (r *Report) distance() string {
+	return sprintf("Distance alone takes %s ms. Where it allows less than %d ms, %s of the deliveries took less.",
+		ms(r.LimitMS), gossipTargetMS, r.Spread.inTime())
+}
+
+// inTime returns InTime as a share of InReach. It rounds down, so that 100 % means all.
+func (s Spread) inTime() string {
+	permille := 1000 * s.InTime / max(1, s.InReach)
+	return sprintf("%v %%", float64(permille)/10)
 }
 
 func (r *Report) gossipTarget() Target {
 	p99 := r.PropagationMS.P99
 	scale := 1.1 * max(p99, r.LimitMS, gossipTargetMS)
 	t := Target{Name: "Gossip under 100 ms worldwide", Verdict: Met, Measured: ms(p99) + " ms", Of: "to reach 99 % of the nodes", Value: p99 / scale, Goal: gossipTargetMS / scale,
-		GoalText: "target 100", Limit: r.LimitMS / scale, Note: sprintf("The limit is %s ms, along the fastest routes.", ms(r.LimitMS))}
+		GoalText: "target 100", Limit: r.LimitMS / scale, Note: r.distance()}
 	switch s := r.Spread; {
 	case s.Pairs == 0:
 		return Target{Name: t.Name, Verdict: NotTested, Measured: "No", Of: "certificate spread", Note: "To test it, use a longer --duration."}
@@ -203,7 +253,7 @@ func (r *Report) gossipTarget() Target {
 	case p99 >= gossipTargetMS:
 		t.Verdict = Missed
 	case r.Regions < placesAll:
-		t.Verdict, t.Note = NotTested, sprintf("Only some places took part. To test it, use --regions %d.", placesAll)
+		t.Verdict, t.Note = NotTested, sprintf("Only some places took part; use --regions %d. %s", placesAll, t.Note)
 	}
 	return t
 }
@@ -217,6 +267,9 @@ func (r *Report) giniTarget() Target {
 		Note: r.refusals("gini", "The market refused %s for exceeding the limit.", "trade")}
 	if *r.Gini > giniMost || r.status("Gini") == StatusBroken {
 		t.Verdict, t.Note = Missed, "The limit is 0.35, after each epoch and at the end."
+	} else if r.status("Gini") == StatusNotChecked {
+		t.Verdict = NotTested
+		t.Note = "No epoch of a market was checked."
 	}
 	return t
 }

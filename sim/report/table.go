@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"golang.org/x/text/language"
 	"golang.org/x/text/message"
@@ -23,11 +24,11 @@ type table struct {
 	out bytes.Buffer
 }
 
-// Table writes the report as text, at most 80 columns wide.
+// Table writes the whole report as text, at most 80 columns wide. It ends like [Report.Brief].
 func (r *Report) Table(w io.Writer) error {
 	t := &table{}
-	t.summary(r)
 	t.head(r)
+	t.lies(r)
 	for _, s := range r.Laptops.Facts() {
 		t.section(s.Title, "%s", s.Text)
 	}
@@ -38,6 +39,8 @@ func (r *Report) Table(w io.Writer) error {
 	t.checks(r)
 	t.settings(r)
 	t.verdict(r)
+	t.linef("")
+	t.answer(r)
 	_, err := w.Write(t.out.Bytes())
 	return err
 }
@@ -64,8 +67,13 @@ func (t *table) wrap(name, text string) { t.wrapAt(name, indent, text) }
 
 // wrapAt is wrap with another margin for the following lines.
 func (t *table) wrapAt(name, margin, text string) {
+	// A number stays on the line of its unit.
+	text = strings.NewReplacer(" ms", "\u00a0ms", " %", "\u00a0%").Replace(text)
+	isBreak := func(r rune) bool { return r != '\u00a0' && unicode.IsSpace(r) }
+
 	line := name
-	for i, word := range strings.Fields(text) {
+	for i, word := range strings.FieldsFunc(text, isBreak) {
+		word = strings.ReplaceAll(word, "\u00a0", " ")
 		if i > 0 && len([]rune(line))+1+len([]rune(word)) > tableWidth {
 			t.out.WriteString(strings.TrimRight(line, " ") + "\n")
 			line = margin + word
@@ -74,18 +82,13 @@ func (t *table) wrapAt(name, margin, text string) {
 		if i > 0 {
 			line += " "
 		}
-		line += strings.ReplaceAll(word, "\u00a0", " ")
+		line += word
 	}
 	t.out.WriteString(line + "\n")
 }
 
-// summary writes what happened, the verdict on each target, and the story of each lie.
-func (t *table) summary(r *Report) {
-	t.wrapAt("", "", r.Summary())
-	t.linef("")
-	for _, x := range r.Targets() {
-		t.section(x.Verdict, "%s: %s %s. %s", x.Name, x.Measured, x.Of, x.Note)
-	}
+// lies writes the story of each lie.
+func (t *table) lies(r *Report) {
 	for _, l := range r.Lies {
 		t.linef("")
 		for i, s := range r.Story(l) {
@@ -95,7 +98,6 @@ func (t *table) summary(r *Report) {
 }
 
 func (t *table) head(r *Report) {
-	t.linef("")
 	t.section("scenario", "%s, seed %s, engine %s", r.Scenario, fmt.Sprint(r.Seed), r.Engine)
 	t.section("machine", "%d\u00a0× %s, %s, %s %s/%s", r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), size(r.Machine.Memory), r.Machine.Go, r.Machine.OS, r.Machine.Arch)
 	t.section("nodes", "%d (%d running GossipSub routers) in %d regions; %d voters, %d members", r.Nodes, r.Routers, r.Regions, r.Voters, r.Members)
@@ -242,6 +244,9 @@ func (t *table) checks(r *Report) {
 
 func (t *table) settings(r *Report) {
 	t.linef("")
+	for i, sentence := range r.Easier {
+		t.wrap(label(i, "easier"), sentence)
+	}
 	t.section("settings", "that differ from a node started by `bizra node`:")
 	for _, s := range r.Settings {
 		t.wrap(indent, fmt.Sprintf("%s: %s, instead of %s (%s)", s.Name, s.Simulated, s.Default, s.Why))
@@ -266,7 +271,7 @@ func (t *table) verdict(r *Report) {
 	}
 	switch {
 	case r.Interrupted:
-		t.section("INTERRUPTED", "results so far")
+		t.wrap("INTERRUPTED ", "results so far")
 	case r.Failure != "":
 		t.section("FAILED", "%s", r.Failure)
 	case r.Violations > 0:

@@ -1,7 +1,7 @@
 name: cold-boot
 about: "Attackers are there before anybody else: all honest members start at once among them."
-small: {nodes: 44, regions: 4, voters: 3, certificates: 5, rate: 10, duration: 15s}
-large: {nodes: 1000, regions: 20, voters: 5, certificates: 20, rate: 100, duration: 60s}
+small: {nodes: 44, regions: 4, voters: 3, turns: 5, rate: 10, duration: 15s}
+large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: mesh-grab, at: 1s}

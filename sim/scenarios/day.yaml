@@ -1,7 +1,7 @@
 name: day
 about: A bad day with crashes, partitions and a rolling restart, for availability and time to recover.
-small: {nodes: 12, regions: 4, voters: 3, certificates: 40, rate: 2, duration: 40s}
-large: {nodes: 12, regions: 4, voters: 3, certificates: 10000, rate: 1, duration: 24h}
+small: {nodes: 12, regions: 4, voters: 3, turns: 40, rate: 2, duration: 40s}
+large: {nodes: 12, regions: 4, voters: 3, turns: 10000, rate: 1, duration: 24h}
 liveness: 5m
 faults:
   - {only: large, kind: crash, target: leaders, at: 1h, for: 10m, every: 3h, times: 8}

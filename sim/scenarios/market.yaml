@@ -1,7 +1,7 @@
 name: market
 about: Owners trade while hours go by, each region evens its market out in epochs, and the others execute that again.
-small: {nodes: 16, regions: 4, voters: 3, certificates: 16, rate: 40, duration: 16s}
-large: {nodes: 1000, regions: 20, voters: 5, certificates: 100, rate: 40, duration: 100s}
+small: {nodes: 16, regions: 4, voters: 3, turns: 16, rate: 40, duration: 16s}
+large: {nodes: 1000, regions: 20, voters: 5, turns: 100, rate: 40, duration: 100s}
 trading: true
 liveness: 2m
 faults:

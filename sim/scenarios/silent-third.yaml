@@ -1,7 +1,7 @@
 name: silent-third
 about: As many regions are silent as a quorum can do without, and one more votes late.
-small: {nodes: 28, regions: 7, voters: 3, certificates: 9, rate: 10, duration: 15s}
-large: {nodes: 1000, regions: 20, voters: 5, certificates: 20, rate: 100, duration: 60s}
+small: {nodes: 28, regions: 7, voters: 3, turns: 9, rate: 10, duration: 15s}
+large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: silent, share: 0.3, at: 2s}

@@ -1,7 +1,7 @@
 name: spam
 about: One member in four floods its peers with what is of no use, invalid, old, too long or never ends.
-small: {nodes: 44, regions: 4, voters: 3, certificates: 8, rate: 10, duration: 24s}
-large: {nodes: 1000, regions: 20, voters: 5, certificates: 20, rate: 100, duration: 60s}
+small: {nodes: 44, regions: 4, voters: 3, turns: 8, rate: 10, duration: 24s}
+large: {nodes: 1000, regions: 20, voters: 5, turns: 20, rate: 100, duration: 60s}
 liveness: 2m
 faults:
   - {kind: spam, share: 0.25, part: 0.3, at: 1s, for: 8s}
