@@ -54,6 +54,19 @@ func (v View) on(st store.Store) (*View, error) {
 	return &v, nil
 }
 
+// Reopen opens another view of the same state, without decoding anything. The store must have the content that it
+// had for v, which may be closed.
+func (v View) Reopen(st store.Store) (*View, error) {
+	snap, err := st.Snapshot()
+	if err != nil {
+		return nil, fmt.Errorf("read the state: %w", err)
+	}
+
+	v.snap = snap
+	v.done = nil
+	return &v, nil
+}
+
 // headAt caches the head that was last written or read. Decoding it takes most of the time of opening a view.
 type headAt struct {
 	record []byte

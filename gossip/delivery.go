@@ -1,6 +1,10 @@
 package gossip
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/bizra/bizra/internal/periodic"
+)
 
 // deliveryQueue holds accepted messages until their handler has time. It is a slice because a channel of this capacity
 // takes its memory even while it is empty. Its worker runs only while messages wait: the simulator runs ten thousand routers.
@@ -47,6 +51,8 @@ func (r *Router) enqueue(m Message) bool {
 
 // deliver is the worker: it calls the handlers until no message waits.
 func (r *Router) deliver() {
+	periodic.GrowStack()
+
 	q := &r.deliveries
 	for r.ctx.Err() == nil {
 		q.mu.Lock()

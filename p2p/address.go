@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
@@ -156,10 +157,14 @@ func texts(addrs []ma.Multiaddr) []string {
 	return out
 }
 
+// peerIDPrefix comes before the key in the ID of an Ed25519 peer: the headers of an identity multihash and of libp2p's
+// protobuf for keys. See https://github.com/libp2p/specs/blob/master/peer-ids/peer-ids.md. Nodes convert IDs for nearly
+// every message, and libp2p's functions take many times longer.
+const peerIDPrefix = "\x00\x24\x08\x01\x12\x20"
+
 // PeerID returns the libp2p peer ID for an Ed25519 public key.
 func PeerID(key federation.Key) peer.ID {
-	const prefix = "\x00\x24\x08\x01\x12\x20" // the identity multihash of libp2p's encoding of an Ed25519 key
-	return peer.ID(prefix + string(key[:]))
+	return peer.ID(peerIDPrefix + string(key[:]))
 }
 
 // HostKey converts a node's key for libp2p.
@@ -171,15 +176,11 @@ func HostKey(key *pci.PrivateKey) crypto.PrivKey {
 
 // NodeKey returns the Ed25519 public key in a peer ID. It returns an error for other kinds of key, which nodes can't have.
 func NodeKey(id peer.ID) (federation.Key, error) {
-	pub, err := id.ExtractPublicKey()
-	if err != nil {
-		return federation.Key{}, fmt.Errorf("peer %v: its ID does not contain an Ed25519 key: %w", id, err)
+	key, hasPrefix := strings.CutPrefix(string(id), peerIDPrefix)
+	if !hasPrefix || len(key) != ed25519.PublicKeySize {
+		return federation.Key{}, fmt.Errorf("peer %v: its ID does not contain an Ed25519 key, which nodes need", id)
 	}
-	if pub.Type() != crypto.Ed25519 {
-		return federation.Key{}, fmt.Errorf("peer %v: its key has type %v, and nodes need Ed25519 keys", id, pub.Type())
-	}
-	raw, err := pub.Raw()
-	return federation.Key(raw), err
+	return federation.Key([]byte(key)), nil
 }
 
 // ParseNode parses a node's identity: a peer ID (12D3KooW…) or 64 hexadecimal digits of its Ed25519 public key.

@@ -19,4 +19,13 @@ func TestPeerIDIsThatOfLibp2p(t *testing.T) {
 	if got := p2p.PeerID(key.Public()); got != want {
 		t.Errorf("PeerID returned %s, want %s", got, want)
 	}
+	if got, err := p2p.NodeKey(want); err != nil || got != key.Public() {
+		t.Errorf("NodeKey returned %v and %v, want %x", got, err, key.Public())
+	}
+
+	for _, forged := range []peer.ID{"", want[6:], want[:len(want)-1], want + "x", "\x12" + want[1:]} {
+		if got, err := p2p.NodeKey(forged); err == nil {
+			t.Errorf("NodeKey(%x) returned %v, want an error", string(forged), got)
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"weak"
 
 	"github.com/bizra/bizra/consensus/follow"
@@ -59,6 +60,8 @@ type snapshot struct {
 	view     func(store.Store) (*fsm.View, error)
 	size     int64
 	document *federation.Document // in force
+
+	firstView atomic.Pointer[fsm.View] // from which later views are copied
 }
 
 func (m *memo) sharedLedger(cfg fsm.Config, member bool) (*sharedLedger, error) {
@@ -250,7 +253,17 @@ func (c *sharedCopy) Size() int64 {
 func (c *sharedCopy) View() (*fsm.View, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.at.view(c.at.st)
+
+	if first := c.at.firstView.Load(); first != nil {
+		return first.Reopen(c.at.st)
+	}
+
+	v, err := c.at.view(c.at.st)
+	if err != nil {
+		return nil, err
+	}
+	c.at.firstView.Store(new(*v))
+	return v, nil
 }
 
 func (c *sharedCopy) Check(ctx context.Context) error {

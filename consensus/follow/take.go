@@ -91,6 +91,7 @@ func (f *Follower) take(ctx context.Context, p peer.ID, s Stream, votes bool) er
 		}
 		peerSize = a.frame.Size
 		go func() {
+			periodic.GrowStack()
 			err := f.takeOne(ctx, p, a, first)
 			if err != nil {
 				_ = s.Reset() // no other frame is wanted
