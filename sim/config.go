@@ -22,7 +22,7 @@ import (
 const (
 	RegionsMax = federation.RegionsMax
 	VotersMax  = 9
-	MembersMax = 1000 // in one region
+	MembersMax = 2000 // in one region
 
 	// Default latencies inside a region and between two regions.
 	near = time.Millisecond

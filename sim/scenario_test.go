@@ -145,7 +145,7 @@ func TestScenarioFiles(t *testing.T) {
 		"a part of too much":         {head + "faults:\n  - {kind: loss, part: 2}\n", "line 5: fault 1: part is 2"},
 		"a share of too much":        {head + "faults:\n  - {kind: loss, share: 1.1}\n", "line 5: fault 1: share is 1.1"},
 		"too many regions":           {head + "faults:\n  - {kind: loss, regions: 150}\n", "line 5: fault 1: regions is 150"},
-		"too many nodes":             {head + "faults:\n  - {kind: crash, nodes: 1001}\n", "line 5: fault 1: nodes is 1001"},
+		"too many nodes":             {head + "faults:\n  - {kind: crash, nodes: 2001}\n", "line 5: fault 1: nodes is 2001"},
 		"too late":                   {head + "faults:\n  - {kind: slow-disk, delay: 2h}\n", "line 5: fault 1: delay is 2h"},
 		"nobody":                     {head + "faults:\n  - {kind: crash, target: managers}\n", `line 5: fault 1: target is "managers"`},
 		"no nodes":                   {head + "faults:\n  - {kind: loss, target: voters}\n", "line 5: fault 1: loss does not affect single nodes"},
