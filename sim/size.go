@@ -39,7 +39,8 @@ func (s Size) config() Config {
 
 	if cfg.Regions == 0 {
 		wanted := min(s.RegionsMax, max(regionsLeast, s.Nodes/nodesPerRegion))
-		needed := (s.Nodes + MembersMax - 1) / MembersMax
+		const regionNodesMax = 1000 // unless the user asks for fewer regions
+		needed := (s.Nodes + regionNodesMax - 1) / regionNodesMax
 		cfg.Regions = max(wanted, needed)
 	}
 	if cfg.Voters == 0 {
