@@ -73,7 +73,7 @@ idle) ## The memory of voters that do nothing
 growth) ## Memory, snapshots, disk and restart while a region grows to a million proofs; GROWTH=200000 for fewer
 	BIZRA_OPERATIONS=${GROWTH:-1000000} "$GO" test -run '^$' -bench '^BenchmarkGrowth$' -benchtime 1x -timeout 60m ./test/e2e "$@"
 	;;
-sim) ## Simulations of 10,000 nodes and more, compared with their limits (50 minutes, 16 GiB); FLAGS='--only 20' for one
+sim) ## Simulations of 10,000 nodes and more, compared with their limits (50 minutes, 16 GiB); FLAGS='--only world' for one
 	build
 	bin/bizra-sim yardsticks "$@"
 	;;
