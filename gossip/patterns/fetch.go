@@ -22,6 +22,11 @@ const (
 	requestBytesMax  = 1 << 10
 	responseBytesMax = wantedMax*(gossip.PatternBytesMax+8) + 64
 	fetchTimeout     = 10 * time.Second // for one peer; the next fetch continues with what is still missing
+
+	// A peer may keep offering a pattern that this node does not keep, for example that of a revoked agent.
+	triesMax    = 3       // downloads of one pattern from one peer
+	triedMax    = 4 * Max // counts that a fetcher remembers
+	forgetEvery = 20      // fetches, after which it tries everything again
 )
 
 var errResponse = errors.New("the response is invalid")
@@ -65,7 +70,11 @@ func (s *Store) answer(_ context.Context, _ peer.ID, req *request) (*response, e
 		return res, nil
 	}
 
-	for _, digest := range req.Wanted {
+	for i, digest := range req.Wanted {
+		if slices.Contains(req.Wanted[:i], digest) {
+			continue
+		}
+
 		_, env, found := s.Get(digest)
 		if found && len(env.Canonical()) <= gossip.PatternBytesMax {
 			res.Envelopes = append(res.Envelopes, env.Canonical())
@@ -101,17 +110,32 @@ type Fetcher struct {
 	Host   host.Host
 	Access *p2p.Access
 
-	turn int
+	turn  int
+	tried map[offered]int // downloads so far
 }
 
-// Fetch asks one of these nodes of the region, the next one each time. A voter also asks a voter of another region,
-// because its whole region may have been cut off. Fetch opens no connection.
+// offered is a pattern at a peer.
+type offered struct {
+	source peer.ID
+	digest [32]byte
+}
+
+// Fetch asks one of the voters among these nodes of the region, the next one each time. A voter also asks a voter of
+// another region, because its whole region may have been cut off. Fetch opens no connection.
 func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
-	var sources []peer.ID
-	if len(region) > 0 {
-		sources = append(sources, region[f.turn%len(region)])
-		f.turn++
+	if f.turn%forgetEvery == 0 || len(f.tried) > triedMax {
+		f.tried = map[offered]int{}
 	}
+
+	// A member cannot check the agents of other regions. If it asked other members, one of them could replace its
+	// whole store by invented patterns.
+	voters := slices.DeleteFunc(slices.Clone(region), func(id peer.ID) bool { return f.Access.Role(id) != p2p.Voter })
+
+	var sources []peer.ID
+	if len(voters) > 0 {
+		sources = append(sources, voters[f.turn%len(voters)])
+	}
+	f.turn++
 
 	foreign := slices.DeleteFunc(f.Host.Network().Peers(), func(id peer.ID) bool {
 		return f.Access.Role(id) != p2p.Foreign
@@ -139,13 +163,18 @@ func (f *Fetcher) fetchFrom(ctx context.Context, source peer.ID) error {
 		return err
 	}
 
-	missing := slices.DeleteFunc(offer.Digests, func(digest [32]byte) bool { return slices.Contains(have, digest) })
+	missing := slices.DeleteFunc(offer.Digests, func(digest [32]byte) bool {
+		return slices.Contains(have, digest) || f.tried[offered{source, digest}] >= triesMax
+	})
 	for wanted := range slices.Chunk(missing, wantedMax) {
 		res, err := f.call(ctx, source, &request{Wanted: wanted})
 		if err != nil {
 			return err
 		}
 
+		for _, digest := range wanted {
+			f.tried[offered{source, digest}]++
+		}
 		for _, payload := range res.Envelopes {
 			if err := f.Store.receive(ctx, payload); err != nil {
 				return err

@@ -87,8 +87,8 @@ func TestFetchedPatternsAreChecked(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net := testnet.New(1, 1, 1)
 				defer net.Close()
-				voter, liar := net.Nodes["a"][0], net.Nodes["a"][1]
-				net.Connect(liar, voter)
+				liar, member := net.Nodes["a"][0], net.Nodes["a"][1]
+				net.Connect(member, liar)
 				lie := func(_ context.Context, _ peer.ID, req *request) (*response, error) {
 					if len(req.Wanted) == 0 {
 						return &response{Digests: make([][32]byte, c.offered)}, nil
@@ -102,12 +102,52 @@ func TestFetchedPatternsAreChecked(t *testing.T) {
 						return gossip.Validation{Result: c.agent}
 					}
 				})
-				fetcher := &Fetcher{Store: own, Host: voter.Host, Access: voter.Access}
+				fetcher := &Fetcher{Store: own, Host: member.Host, Access: member.Access}
 				err := fetcher.Fetch(t.Context(), []peer.ID{liar.Host.ID()})
 				if !errors.Is(err, c.err) || own.Len() != c.kept {
 					t.Errorf("got %d patterns and %v, want %d and %v", own.Len(), err, c.kept, c.err)
 				}
 			})
+		})
+	}
+}
+
+// TestUnwantedPatternsCostLittle counts the downloads of a pattern that the fetcher never keeps.
+func TestUnwantedPatternsCostLittle(t *testing.T) {
+	for name, c := range map[string]struct{ source, want int }{
+		"a voter":  {0, triesMax + 1},
+		"a member": {1, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			net := testnet.New(1, 1, 2)
+			defer net.Close()
+			source := net.Nodes["a"][c.source]
+			member := net.Nodes["a"][2]
+			net.Connect(member, source)
+
+			theirs, _ := store(t, nil)
+			if _, err := theirs.Add(newSigners().elevate("agent", "name", 0.5, 1, 1000)); err != nil {
+				t.Fatal(err)
+			}
+			defer theirs.Serve(source.Host, source.Access).Close()
+
+			downloads := 0
+			own, _ := store(t, func(cfg *Config) {
+				cfg.Validate = func(context.Context, *pci.Envelope, *pattern.Pattern) gossip.Validation {
+					downloads++
+					return gossip.Validation{Result: gossip.Ignore}
+				}
+			})
+
+			fetcher := &Fetcher{Store: own, Host: member.Host, Access: member.Access}
+			for range forgetEvery + 1 {
+				if err := fetcher.Fetch(t.Context(), []peer.ID{source.Host.ID()}); err != nil {
+					t.Fatalf("fetch from %s: %v", name, err)
+				}
+			}
+			if downloads != c.want {
+				t.Errorf("%d fetches from %s made %d downloads, want %d", forgetEvery+1, name, downloads, c.want)
+			}
 		})
 	}
 }
