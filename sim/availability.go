@@ -34,6 +34,8 @@ func (r *run) availability() *report.Availability {
 	for i, f := range r.plan.Faults {
 		switch {
 		case !r.faults[i].TookEffect, !f.Fault.interruptsVoters(r.world):
+		case len(f.Fault.regions) > 0 && !slices.ContainsFunc(f.Fault.regions, r.work.worksIn):
+			a.Untimed++ // the receipts of other regions show nothing
 		case !f.Fault.takesMajority(r.world):
 			faults = append(faults, f.From)
 		case f.Until == 0:

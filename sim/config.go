@@ -21,7 +21,7 @@ import (
 // Limits.
 const (
 	RegionsMax = federation.RegionsMax
-	VotersMax  = 9
+	VotersMax  = federation.VotersMax
 	MembersMax = 2000 // in one region
 
 	// Default latencies inside a region and between two regions.
@@ -100,8 +100,8 @@ func (c Config) validate() error {
 		return errors.New("sim: Dir is missing: set it to an empty directory")
 	case c.Regions < 1 || c.Regions > RegionsMax:
 		return fmt.Errorf("sim: Regions is %d, want 1 to %d", c.Regions, RegionsMax)
-	case c.Voters < 1 || c.Voters > VotersMax:
-		return fmt.Errorf("sim: Voters is %d, want 1 to %d", c.Voters, VotersMax)
+	case c.Voters < 1 || c.Voters > VotersMax || c.Voters%2 == 0:
+		return fmt.Errorf("a region is founded with 1, 3 or 5 voters, not %d", c.Voters)
 	case c.StartWithin < 0 || c.StartWithin > time.Hour:
 		return fmt.Errorf("sim: StartWithin is %v, want 0 to 1h", c.StartWithin)
 	case c.Laptops < 0 || c.Laptops > laptopsMax:
@@ -109,8 +109,8 @@ func (c Config) validate() error {
 	case c.Members < 0 || c.Members > MembersMax:
 		return fmt.Errorf("sim: Members is %d, want 0 to %d", c.Members, MembersMax)
 	case c.Nodes != 0 && (c.Nodes < c.Regions*c.Voters || c.Nodes > c.Regions*(c.Voters+MembersMax)):
-		return fmt.Errorf("sim: Nodes is %d, want %d to %d for %d regions with %d voters each", c.Nodes,
-			c.Regions*c.Voters, c.Regions*(c.Voters+MembersMax), c.Regions, c.Voters)
+		return fmt.Errorf("%d × %d voters and their members are %d to %d nodes, not %d: change --nodes, --regions or --voters",
+			c.Regions, c.Voters, c.Regions*c.Voters, c.Regions*(c.Voters+MembersMax), c.Nodes)
 	}
 	return nil
 }

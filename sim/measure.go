@@ -140,14 +140,15 @@ func (m *measures) certificates() (count int) {
 	return count
 }
 
-// honestCertificatesAfter counts the certificates that honest regions published after a second of the workload.
-func (m *measures) honestCertificatesAfter(seconds float64) (count int) {
+// honestCertificates counts the certificates that honest regions published between two seconds of the workload.
+func (m *measures) honestCertificates(from, until float64) (count int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	for region, certificates := range m.spread {
 		for _, certificate := range certificates {
-			if certificate.at.Sub(m.began).Seconds() > seconds && !m.world.lies(region) {
+			at := certificate.at.Sub(m.began).Seconds()
+			if from < at && at <= until && !m.world.lies(region) {
 				count++
 			}
 		}

@@ -49,7 +49,7 @@ func timePatterns(ctx context.Context, where string, from []*crew, to []*Node) (
 	}
 	wg.Wait()
 	all := slices.Concat(took...)
-	return report.Timing{Name: "pattern", What: "pattern handed to " + where + " → each node lists it", Count: len(all), Took: report.QuantilesOf(all)}, errors.Join(errs...)
+	return report.Timing{Name: "pattern", What: "pattern handed to " + where + " → each honest node lists it", Count: len(all), Took: report.QuantilesOf(all)}, errors.Join(errs...)
 }
 
 func (c *crew) timePattern(ctx context.Context, name string, to []*Node) (took []time.Duration, err error) {

@@ -108,8 +108,11 @@ func (p Plan) validate() error {
 		return fmt.Errorf("sim: the plan has %d faults, at most %d are allowed", len(p.Faults), FaultsMax)
 	}
 	for _, f := range p.Faults {
-		if f.From < 0 || f.From > w.Duration || f.Until != 0 && f.Until < f.From {
-			return fmt.Errorf("sim: fault %s lasts from %v to %v: it must begin during the workload, which takes %v, and end later", f.Fault.Name(), f.From, f.Until, w.Duration)
+		if f.From >= w.Duration {
+			return fmt.Errorf("fault %s begins after %v, so the duration must be longer than that, not %v", f.Fault.Name(), f.From, w.Duration)
+		}
+		if f.From < 0 || f.Until != 0 && f.Until < f.From {
+			return fmt.Errorf("sim: fault %s cannot last from %v to %v", f.Fault.Name(), f.From, f.Until)
 		}
 		if err := f.Fault.checkRegions(testfed.RegionNames(p.Config.Regions)); err != nil {
 			return err

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sort"
 	"time"
@@ -95,9 +96,6 @@ func (r *run) lies() (list []report.Lie) {
 			continue
 		}
 		lie := report.Lie{Regions: slices.Sorted(slices.Values(f.Regions)), Did: did, At: f.From}
-		if f.TookEffect {
-			lie.CertificatesAfter = r.measure.honestCertificatesAfter(f.From)
-		}
 		found := func(at float64, by, what string) {
 			if lie.Found == nil || at < lie.Found.At {
 				lie.Found, lie.FoundBy = &report.Event{At: at, What: what}, by
@@ -122,6 +120,15 @@ func (r *run) lies() (list []report.Lie) {
 			}
 		}
 		lie.Convicted, lie.ConvictedBy = slices.Sorted(maps.Keys(convicted)), len(judges)
+
+		// A convicted region stays out for good. Any other one helps to make certificates again once its fault ends.
+		until := f.Until
+		if len(lie.Convicted) > 0 {
+			until = math.Inf(1)
+		}
+		if f.TookEffect {
+			lie.CertificatesAfter = r.measure.honestCertificates(f.From, until)
+		}
 		list = append(list, lie)
 	}
 	return list
@@ -338,7 +345,7 @@ func easier(p Plan) (list []string) {
 		if p.Seal > p.Work.Duration {
 			text += ", so one certificate covers all their work"
 		}
-		list = append(list, text+".")
+		list = append(list, text+". The time to recover includes the wait for a seal.")
 	}
 	if p.Config.StartWithin > 0 {
 		list = append(list, fmt.Sprintf("Members start over %v, not at the same instant.", p.Config.StartWithin))

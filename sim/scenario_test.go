@@ -158,7 +158,7 @@ func TestScenarioFiles(t *testing.T) {
 		"no such region":             {head + "faults:\n  - {kind: crash, named: [e]}\n", "the regions are a to d"},
 		"sealing too often":          {head + "seal: 1ns\n", "want at least 100ms"},
 		"starting too slowly":        {head + "start: 2h\n", "want 0 to 1h"},
-		"after the end":              {head + "faults:\n  - {kind: crash, at: 11s}\n", "fault crash lasts from 11s"},
+		"after the end":              {head + "faults:\n  - {kind: crash, at: 11s}\n", "fault crash begins after 11s"},
 		"an unknown invariant":       {head + "expect: {broken: everything}\n", `there is no invariant "everything"`},
 		"too many nodes in all":      {"small: {nodes: 100001}\n", "nodes is 100001"},
 		"too many regions in all":    {"small: {regions: 150}\n", "Regions is 150"},

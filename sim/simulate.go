@@ -272,6 +272,7 @@ func (r *run) operate(ctx context.Context, work *work) error {
 		err = r.safety(ctx)
 		stopClients()
 	}
+	r.sample()
 	r.checkStall()
 	r.routers = r.world.running()
 	r.update(func(p *Progress) { p.Phase = PhaseLive })

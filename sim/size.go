@@ -9,7 +9,6 @@ import (
 const (
 	nodesPerRegion = 100
 	regionsLeast   = 4 // so that one may lie
-	votersMost     = 5
 )
 
 // Size is the size of a scenario's federation and workload. A zero has the default of [Config] or [Workload].
@@ -46,7 +45,7 @@ func (s Size) config() Config {
 	if cfg.Voters == 0 {
 		// An even number of voters tolerates no more crashes than the odd number below it.
 		largestOdd := (s.Nodes/cfg.Regions - 1) | 1
-		cfg.Voters = max(1, min(votersMost, largestOdd))
+		cfg.Voters = max(1, min(VotersMax, largestOdd))
 	}
 	return cfg
 }

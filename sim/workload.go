@@ -249,6 +249,11 @@ func (k *work) idle() bool {
 	return k.open == 0
 }
 
+// worksIn reports whether a region has work.
+func (k *work) worksIn(region string) bool {
+	return slices.ContainsFunc(k.crews, func(c *crew) bool { return c.region == region })
+}
+
 // crewsOf returns the crews of the regions that have lied, or those of the honest ones.
 func (k *work) crewsOf(liars bool) []*crew {
 	return slices.DeleteFunc(slices.Clone(k.crews), func(c *crew) bool { return k.world.lies(c.region) != liars })

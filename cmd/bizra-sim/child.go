@@ -82,6 +82,10 @@ func (s *settings) repeat(cmd *cobra.Command) (err error) {
 	}
 	runs := report.NewRuns(reports)
 	shown := reports[max(0, slices.IndexFunc(reports, func(r *report.Report) bool { return !r.OK() }))]
-	tables := func(w io.Writer) error { return errors.Join(s.text(shown)(w), runs.Table(w)) }
+	tables := func(w io.Writer) error {
+		err := runs.Table(w)
+		fmt.Fprintf(w, "\nThe run with seed %d:\n", shown.Seed)
+		return errors.Join(err, s.text(shown)(w))
+	}
 	return cmp.Or(errors.Join(err, s.print(cmd, runs, tables), s.files(cmd, shown, reports...)), held(reports...))
 }

@@ -38,6 +38,9 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	if err == nil {
 		return exitOK
 	}
+	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
+		err = errors.New("interrupted")
+	}
 	fmt.Fprintf(errOut, "bizra-sim: %v\n", err)
 	if usage.Is(err) {
 		fmt.Fprintf(errOut, "See `%s --help`.\n", cmd.CommandPath())

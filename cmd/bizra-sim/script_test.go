@@ -118,16 +118,17 @@ func TestCommands(t *testing.T) {
 func TestFlags(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ args, says string }{
-		{"--nodes 10 --regions 4 --voters 3", "want 12 to"},
+		{"--nodes 10 --regions 4 --voters 3", "are 12 to"},
 		{"--nodes 1000000", "want at most 100000"},
 		{"--nodes 0", "must be positive"},
 		{"--turns 0", "must be 1 to 10000"},
 		{"--memory -1", "a number of GiB"},
-		{"--duration 1s", "must begin during the workload"},
-		{"--nodes 3 --runs 2", "want 4 to"},
+		{"--duration 1s", "the duration must be longer"},
+		{"--nodes 3 --runs 2", "are 4 to"},
 		{"--regions 150 --nodes 1500", "must be 1 to 149"},
 		{"--regions -1", "must be 1 to 149"},
-		{"--voters 11", "must be 1 to 9"},
+		{"--voters 11", "must be 1 to 5"},
+		{"--voters 2", "1, 3 or 5 voters"},
 		{"--certificates 0", "must be 1 to 10000"},
 		{"--certificates 10001", "must be 1 to 10000"},
 		{"--rate 0", "must be 1 to 100000"},
@@ -192,9 +193,9 @@ func TestTheDefaultRunFitsAnySize(t *testing.T) {
 func TestTooLittleMemory(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
-		"--memory 2":                          "only 2 GiB are free.\nUse --nodes 3000, which fits",
+		"--memory 2":                          "has only 2 GiB.\nUse --nodes 3000, which fits",
 		"--memory 2 --scenario tree":          "which fits",
-		"--memory 1 --regions 149 --voters 9": "Use fewer regions",
+		"--memory 1 --regions 149 --voters 5": "Use fewer nodes and regions",
 	} {
 		var errOut strings.Builder
 		code := run(t.Context(), strings.Fields(args), io.Discard, &errOut)

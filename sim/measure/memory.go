@@ -48,7 +48,7 @@ func CheckMemory(plan sim.Plan, free int64, resize func(nodes int) (sim.Plan, er
 		return nil
 	}
 
-	advice := "Use fewer regions or a shorter workload"
+	advice := "Use fewer nodes and regions, or a shorter workload"
 	for nodes := roundBelow(plan.Config.Nodes); nodes > 0; nodes = roundBelow(nodes) {
 		smaller, err := resize(nodes)
 		if err == nil && smaller.MemoryNeeded() <= free {
@@ -59,7 +59,7 @@ func CheckMemory(plan sim.Plan, free int64, resize func(nodes int) (sim.Plan, er
 
 	neededGiB := math.Ceil(10*float64(needed)/GiB) / 10
 	freeGiB := math.Round(100*float64(free)/GiB) / 100
-	return fmt.Errorf("this run needs about %v GiB of memory, but only %v GiB are free.\n%s. To try anyway, use --memory %v",
+	return fmt.Errorf("this run needs about %v GiB of memory, but has only %v GiB.\n%s. To try anyway, use --memory %v",
 		neededGiB, freeGiB, advice, neededGiB)
 }
 

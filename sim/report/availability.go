@@ -27,7 +27,7 @@ type Availability struct {
 	Served   int     `json:"served"`   // had a receipt within 5 s
 	Attested int     `json:"attested"` // had a certificate within 30 s
 	// RecoverySeconds has a time for each fault from which the federation recovered. Of the other faults,
-	// Untimed counts those after which the workload ended too soon to tell.
+	// Untimed counts those after which there was too little work to tell.
 	RecoverySeconds []float64 `json:"recovery_seconds"`
 	Unrecovered     int       `json:"unrecovered"`
 	Untimed         int       `json:"untimed"`
@@ -92,13 +92,13 @@ func (a *Availability) availabilityTarget() Target {
 	percent := func(n int) string { return sprintf("%v %%", math.Floor(1e5*float64(n)/float64(a.Due))/1e3) }
 	t.Measured = percent(a.Served)
 	t.Of = sprintf("of %d valid proofs had a receipt within %.0f s", a.Due, receiptWithin.Seconds())
-	t.Value = float64(a.Served) / float64(a.Due)
-	t.Goal = 0.999
-	t.GoalText = "99.9 %"
 	if a.Seconds < (24 * time.Hour).Seconds() {
 		return t
 	}
 
+	t.Value = float64(a.Served) / float64(a.Due)
+	t.Goal = 0.999
+	t.GoalText = "99.9 %"
 	t.Verdict = Met
 	if 1000*a.Served < 999*a.Due {
 		t.Verdict = Missed
@@ -126,7 +126,7 @@ func (a *Availability) recoveryTarget() Target {
 	if len(a.RecoverySeconds) > 0 {
 		longest = slices.Max(a.RecoverySeconds)
 		t.Measured = sprintf("%.0f s", math.Ceil(longest))
-		t.Of = "after the run's one outage"
+		t.Of = "from the outage to new certificates"
 		if outages > 1 {
 			t.Of = "at most, after " + share(len(a.RecoverySeconds), outages) + " outages"
 		}
@@ -142,7 +142,7 @@ func (a *Availability) recoveryTarget() Target {
 	case longest >= limit, a.Unrecovered > 0:
 		t.Verdict = Missed
 	case a.Untimed > 0:
-		t.Note = "The work ended too soon after an outage."
+		t.Note = "Too little work followed an outage."
 	default:
 		t.Verdict = Met
 	}

@@ -36,9 +36,9 @@ func (t *table) answer(r *Report) {
 	}
 
 	t.linef("")
-	t.timing("receipt", r.timing("commit"), "from a proof")
-	t.timing("certified", r.timing("certificate"), "from a checkpoint")
-	t.timing("every node", r.timing("every node"), "from a certificate")
+	t.timing("commit", r.timing("commit"), "after a proof")
+	t.timing("certified", r.timing("certificate"), "after a checkpoint")
+	t.timing("every node", r.timing("every node"), "after a certificate")
 	t.section("promises", "%s", r.promises())
 	t.section("cost", "%s", r.cost())
 }

@@ -262,7 +262,7 @@ func (d *drawn) drawTimeline() {
 		d.Plots["liars"] = proofs("Proofs of "+count(d.Regions-d.Honest(), "lying region")+", counted apart", d.liarProofs(), func(m Moment) Stages { return m.Liars })
 	}
 	if slices.ContainsFunc(d.Timeline, func(m Moment) bool { return m.NodesUp != d.Nodes }) {
-		d.Plots["nodes"] = &plot{Title: "Running nodes", Unit: " s", Marks: marks}
-		addLine(d.Plots["nodes"], "Running", "", d.Timeline, func(m Moment) (float64, float64) { return m.At, float64(m.NodesUp) })
+		d.Plots["nodes"] = &plot{Title: "Nodes that are down", Unit: " s", Marks: marks}
+		addLine(d.Plots["nodes"], "Down", "", d.Timeline, func(m Moment) (float64, float64) { return m.At, float64(d.Nodes - m.NodesUp) })
 	}
 }

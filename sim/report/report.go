@@ -107,7 +107,8 @@ type Lie struct {
 	Convicted   []string `json:"convicted"`
 	ConvictedBy int      `json:"convicted_by,omitempty"`         // number of honest regions
 	ConvictedAt float64  `json:"convicted_at_seconds,omitempty"` // when the last of them recorded it
-	// CertificatesAfter counts the certificates of honest regions since the lie. It is 0 if the lie reached nobody.
+	// CertificatesAfter counts the certificates of honest regions from the lie until the fault ended, or without an end
+	// if the liar was convicted. It is 0 if the lie reached nobody.
 	CertificatesAfter int `json:"certificates_after"`
 }
 

@@ -71,7 +71,7 @@ func TestTable(t *testing.T) {
 	}
 	for _, want := range []string{"10,000 (10,000 running GossipSub routers)", "2,000 submitted, 1,999 committed", "199,980 reused", "took effect 3 times",
 		"took no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 promise broken", "begins: halves", "r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30 %",
-		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions", "99.9 % of the deliveries took less"} {
+		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions", "99.9 % of the deliveries met it"} {
 		if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {
 			t.Errorf("the table lacks %q:\n%s", want, b.String())
 		}

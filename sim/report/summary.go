@@ -171,7 +171,7 @@ func (r *Report) Targets() []Target {
 		all = []Target{r.nodesTarget(), r.giniTarget(), r.fateTarget()}
 	}
 	for i, t := range all {
-		if t.Verdict == Met && (!r.OK() || r.Count(StatusBroken) > 0) {
+		if t.Verdict != Missed && (!r.OK() || r.Count(StatusBroken) > 0) {
 			all[i].Verdict, all[i].Note = NotTested, "The run ended early."
 		}
 	}
@@ -219,7 +219,11 @@ func (r *Report) consensusTarget() Target {
 	case liars == 0:
 		t.Note = "Nobody lied; one does in the default run."
 	case !certifiedDespiteLie:
-		t.Note = "No certificate followed a lie."
+		t.Note = "No certificate formed during a lie."
+	case liars > tolerated: // some of them were only late
+		t.Verdict = Met
+		t.Measured = sprintf("%d of %d", liars, r.Regions)
+		t.Of = sprintf("regions misbehaved, but %d signed", r.Quorum)
 	default:
 		t.Verdict = Met
 		t.Of = sprintf("regions were honest, %d needed", r.Quorum)
@@ -230,7 +234,7 @@ func (r *Report) consensusTarget() Target {
 
 // distance says what distance costs, and how often gossip met its target where distance allows that.
 func (r *Report) distance() string {
-	return sprintf("Distance alone takes %s ms. Where it allows less than %d ms, %s of the deliveries took less.",
+	return sprintf("Distance alone takes %s ms. Where distance allows %d ms, %s of the deliveries met it.",
 		ms(r.LimitMS), gossipTargetMS, r.Spread.inTime())
 }
 
