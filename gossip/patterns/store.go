@@ -97,10 +97,6 @@ type Store struct {
 
 // New creates an empty store and registers its handler with the router. Call it before the router starts.
 func New(cfg Config) *Store {
-	if cfg.Open == nil {
-		cfg.Open = Open
-	}
-
 	s := &Store{cfg: cfg, max: Max, perAgentMax: PerAgentMax, sharing: make(chan struct{}, sharingMax), summaries: map[string]summary{}}
 	m := instrument.New(cfg.Metrics, "bizra_gossip", nil)
 	s.evicted = m.Counter("patterns_not_kept_total", "Patterns that were not stored, or removed, because others have more impact or are newer.")
@@ -129,8 +125,16 @@ func Open(payload []byte) (*pci.Envelope, error) {
 	return env, env.Verify()
 }
 
+// openWith calls open, unless there is a cache. With that, all nodes of a process hold the same envelope.
+func (s *Store) openWith(open func([]byte) (*pci.Envelope, error), payload []byte) (*pci.Envelope, error) {
+	if s.cfg.Open != nil {
+		return s.cfg.Open(payload)
+	}
+	return open(payload)
+}
+
 func (s *Store) validate(ctx context.Context, _ gossip.Topic, payload []byte) gossip.Validation {
-	env, err := s.cfg.Open(payload)
+	env, err := s.openWith(Open, payload)
 	if err != nil {
 		return gossip.Validation{Result: gossip.Reject, Why: err.Error()}
 	}
@@ -149,7 +153,8 @@ func (s *Store) validate(ctx context.Context, _ gossip.Topic, payload []byte) go
 }
 
 func (s *Store) deliver(m gossip.Message) {
-	if env, err := pci.DecodeCanonical(m.Payload); err == nil && env.Payload.Action == actionSummary {
+	// validate has verified the signature.
+	if env, err := s.openWith(pci.DecodeCanonical, m.Payload); err == nil && env.Payload.Action == actionSummary {
 		_ = s.addSummary(env) // validate has parsed it before
 	} else if err == nil {
 		_, _ = s.Add(env)

@@ -74,9 +74,9 @@ func roundBelow(n int) int {
 
 // Settings of the garbage collector. A collection of 10,000 nodes takes seconds, so it must be rare.
 const (
-	budgetBytesMax   = 4 * GiB // garbage may fill the memory up to here
-	budgetShareMax   = 0.75    // of the free memory
-	garbageShareMin  = 0.2     // of the live memory
+	budgetBytesMax   = 4.25 * GiB // garbage may fill the memory up to here
+	budgetShareMax   = 0.75       // of the free memory
+	garbageShareMin  = 0.2        // of the live memory
 	gcPercentMax     = 400
 	hugePagesAtBytes = GiB / 2 // smaller runs would gain little
 )
