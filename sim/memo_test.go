@@ -294,6 +294,38 @@ func sameState(t *testing.T, one, other follow.CopyReplica) {
 	}
 }
 
+// TestARefusedBatchChangesNoCopy checks that a shared copy, like a real one, applies all of a batch or nothing. The
+// follower relies on that when it looks for the bad entry, and would otherwise blame a good one.
+func TestARefusedBatchChangesNoCopy(t *testing.T) {
+	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
+	fed.Document = parsed(t, fed.Document)
+	history := newLine(t, fed, "alice", 5)
+
+	for good := range 3 {
+		m := newMemo()
+		shared, plain := openBoth(t, m, fed, "computes", "reuses")
+
+		// The batch skips the entry after its good ones.
+		batch := append(history.entries[:good:good], history.entries[good+1])
+		list, _, err := follow.ParseEntries(batch, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for i, replica := range append(shared, plain) {
+			err := replica.ApplyParsed(list, batch)
+			if err == nil || replica.Size() != 0 {
+				t.Errorf("copy %d, gap after %d entries: got size %d and %v, want 0 and an error",
+					i, good, replica.Size(), err)
+			}
+		}
+
+		if err := m.close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 // TestCopiesThatShareAreTheSame compares copies that share their computations with one that does not. They receive different
 // batches, and some are far behind.
 func TestCopiesThatShareAreTheSame(t *testing.T) {

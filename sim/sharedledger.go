@@ -194,8 +194,10 @@ func (c *sharedCopy) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err err
 		return c.apply(parsed, entries)
 	}
 	// There is a snapshot after each entry, because other copies receive the same entries in other batches.
+	before := c.at
 	for i := range entries {
 		if err := c.apply(parsed[i:i+1], entries[i:i+1]); err != nil {
+			c.at = before // a real copy applies all of a batch or nothing
 			return err
 		}
 	}
