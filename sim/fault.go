@@ -24,6 +24,7 @@ type Fault struct {
 	random  *rand.Rand
 	regions []string // chosen when the fault begins
 	victims []*Node  // chosen when a fault with a target begins
+	number  int      // counts the faults of a world as they begin; unlike an address, it is the same in every run
 	effects atomic.Int64
 }
 
@@ -35,6 +36,9 @@ func (f *Fault) TookEffect() int { return int(f.effects.Load()) }
 
 // Begin starts the fault.
 func (f *Fault) Begin(w *World) error {
+	w.faultsBegun++
+	f.number = w.faultsBegun
+
 	if f.cfg.Target != "" {
 		if err := f.chooseNodes(w); err != nil {
 			return err
@@ -65,7 +69,7 @@ func (f *Fault) repair() (errs error) {
 }
 
 // key identifies the fault's rules in [World.partition] and [World.impair].
-func (f *Fault) key() string { return fmt.Sprintf("%s %p", f.cfg.Kind, f) }
+func (f *Fault) key() string { return fmt.Sprintf("%s %d", f.cfg.Kind, f.number) }
 
 // regionCount returns how many regions the fault affects if none are named.
 func (f *Fault) regionCount(all int) int {

@@ -129,8 +129,7 @@ func (a *attack) writes(round int) (writes [][]byte) {
 const attackTimeout = time.Second
 
 func (a *attack) send(n *Node, writes [][]byte) {
-	for key := range n.gossip.Range {
-		s, _ := key.(*gossipStream)
+	for _, s := range n.gossip.all() {
 		if a.victim != nil && s.Conn().RemotePeer() != a.victim.ID {
 			continue
 		}
@@ -158,7 +157,7 @@ func (a *attack) topics() (names []string) {
 // spam refers to an unknown version of the document, so honest nodes ignore it without a penalty.
 func spam(a *attack, round int) (list []*pb.RPC) {
 	for i := range 10 {
-		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version + 1, Payload: fmt.Appendf(nil, "spam %d %d %p", round, i, a)}
+		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version + 1, Payload: fmt.Appendf(nil, "spam %d %d %d", round, i, a.number)}
 		list = append(list, a.message(gossip.Topic{Kind: gossip.Certificates}, 0, m.Encode()))
 	}
 	return list
@@ -231,7 +230,7 @@ func sybil(f *Fault, w *World) error {
 	}
 	all := w.All()
 	for i := range max(1, int(f.cfg.Part*float64(len(all)))) {
-		h, err := w.net.NewHost(p2p.HostKey(testfed.Key(fmt.Sprintf("stranger %d %d %p", f.cfg.Seed, i, f))))
+		h, err := w.net.NewHost(p2p.HostKey(testfed.Key(fmt.Sprintf("stranger %d %d %d", f.cfg.Seed, i, f.number))))
 		if err != nil {
 			return err
 		}

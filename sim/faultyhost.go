@@ -61,8 +61,33 @@ func (h *faultyHost) NewStream(ctx context.Context, p peer.ID, protos ...protoco
 		return s, err
 	}
 	g := &gossipStream{Stream: s, node: h.node}
-	h.node.gossip.Store(g, nil)
+	h.node.gossip.add(g)
 	return g, nil
+}
+
+// openStreams lists a node's outgoing gossip streams, oldest first. A sync.Map would order them by their addresses,
+// and an attack on them could not be repeated.
+type openStreams struct {
+	mu      sync.Mutex
+	streams []*gossipStream
+}
+
+func (o *openStreams) add(stream *gossipStream) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.streams = append(o.streams, stream)
+}
+
+func (o *openStreams) remove(stream *gossipStream) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.streams = slices.DeleteFunc(o.streams, func(other *gossipStream) bool { return other == stream })
+}
+
+func (o *openStreams) all() []*gossipStream {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.Clone(o.streams)
 }
 
 // gossipStream is a node's outgoing gossip stream to a peer. Each write is an RPC.
@@ -111,12 +136,12 @@ func (s *gossipStream) filter(b []byte, dropped *atomic.Int64, drops func(*pb.Me
 }
 
 func (s *gossipStream) Close() error {
-	s.node.gossip.Delete(s)
+	s.node.gossip.remove(s)
 	return s.Stream.Close()
 }
 
 func (s *gossipStream) Reset() error {
-	s.node.gossip.Delete(s)
+	s.node.gossip.remove(s)
 	return s.Stream.Reset()
 }
 

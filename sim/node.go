@@ -56,7 +56,7 @@ type Node struct {
 	rules    []fsm.StateVersion       // rules that its program knows at the next start; nil: those of this program
 	liar     atomic.Pointer[Liar]     // nil for an honest region
 	attacker atomic.Pointer[attacker] // nil for a node that has never attacked
-	gossip   sync.Map                 // its open outgoing gossip streams, as keys
+	gossip   openStreams
 	machine  machineState
 	fault    atomic.Pointer[Fault] // the active fault that affects this node, or nil
 	closing  sync.WaitGroup        // crashed programs that have not ended yet

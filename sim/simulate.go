@@ -445,12 +445,18 @@ func (w *World) runningIn(region string) []*Node {
 	return slices.DeleteFunc(slices.Clone(w.regions[region]), func(n *Node) bool { return n.Running() == nil })
 }
 
-// caughtUp reports whether all restarted nodes are ready to serve.
+// caughtUp reports whether all restarted nodes of honest regions are ready to serve.
 func (w *World) caughtUp() (bool, error) {
 	for _, n := range w.All() {
 		if n.Running() == nil || n.starts < 2 {
 			continue
 		}
+
+		// A region that lied also lied to its own members, which are right to stop.
+		if w.lies(n.Region) {
+			continue
+		}
+
 		if n.Running().NotReady() != "" {
 			return false, n.Running().Failure()
 		}

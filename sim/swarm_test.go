@@ -2,9 +2,15 @@ package sim
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"strconv"
+	"strings"
+	"sync"
 	"testing"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 )
 
 // TestSwarm runs random plans: usually eight faults in a small federation. BIZRA_SEED sets the first seed, and BIZRA_SWARM
@@ -76,6 +82,71 @@ func TestSwarmDraws(t *testing.T) {
 	for _, kind := range swarmKinds() {
 		if !drawn[kind] {
 			t.Errorf("%s is never drawn", kind)
+		}
+	}
+}
+
+// TestALiarMayStopItsMembers: a member stops if most of its voters serve a bad entry. That breaks no promise, also if
+// the member was restarted before.
+func TestALiarMayStopItsMembers(t *testing.T) {
+	for _, kind := range []string{"restart", "wipe"} {
+		t.Run(kind, func(t *testing.T) {
+			simulateFaults(t, nil,
+				"{kind: "+kind+", target: members, named: [b], for: 1s}",
+				"{kind: bad-entry, named: [b], at: 3s}")
+		})
+	}
+}
+
+// TestStrangersFollowFromTheSeed checks that two runs of a plan have the same peers, including those that a fault adds.
+func TestStrangersFollowFromTheSeed(t *testing.T) {
+	senders := func() map[peer.ID]bool {
+		var mu sync.Mutex
+		seen := map[peer.ID]bool{}
+		tap := func(from, _ peer.ID, _ protocol.ID, _ []byte) {
+			mu.Lock()
+			defer mu.Unlock()
+			seen[from] = true
+		}
+
+		simulateFaults(t, tap, "{kind: sybil}", "{kind: sybil}")
+		return seen
+	}
+
+	const want = 8 + 2 + 2 // the nodes, and the strangers of each fault
+	first, second := senders(), senders()
+	if len(first) != want || !maps.Equal(first, second) {
+		t.Errorf("two runs had the senders %v and %v, want the same %d", first, second, want)
+	}
+}
+
+// simulateFaults runs four regions with a voter and a member each. Every fault must take effect and break no promise.
+func simulateFaults(t *testing.T, tap func(from, to peer.ID, proto protocol.ID, data []byte), faults ...string) {
+	t.Helper()
+
+	const size = "{nodes: 8, regions: 4, voters: 1, rate: 2, duration: 6s}"
+	text := fmt.Sprintf("small: %s\nlarge: %s\nfaults: [%s]", size, size, strings.Join(faults, ", "))
+	scenario, err := ReadScenario(strings.NewReader(text), t.Name())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	plan, err := scenario.Plan(false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	plan.Config.Tap = tap
+
+	rep, err := Simulate(t.Context(), plan, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, broken := range rep.Broken {
+		t.Errorf("%s: %s", broken.Invariant, broken.What)
+	}
+	for _, fault := range rep.Faults {
+		if !fault.TookEffect {
+			t.Errorf("%s took no effect", fault.Name)
 		}
 	}
 }

@@ -40,6 +40,7 @@ type World struct {
 	proofs  int
 	leapt   atomic.Int64 // nanoseconds by which all wall clocks have leapt forward
 
+	faultsBegun int
 	partitions  map[string]func(from, to *Node) bool
 	impairments map[string]impairmentRule
 
