@@ -36,7 +36,7 @@ TOOL := $(GO) tool -modfile=test/tools/go.mod
 
 .PHONY: help
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z0-9%-]+:.*## / {sub("%", "NAME", $$1); printf "  %-12s %s\n", $$1, $$2}' Makefile
+	@awk -F ':.*## ' '/^[a-z0-9%-]+:.*## / {sub("%", "NAME", $$1); printf "  %-18s %s\n", $$1, $$2}' Makefile
 	@for kind in check bench; do echo; awk -F '[)] ## ' -v kind=$$kind \
 		'NF == 2 {printf "  %-18s %s\n", (kind == "check" ? "check-" : "bench WHAT=") $$1, $$2}' test/tools/$$kind.sh; done
 
@@ -49,6 +49,10 @@ build: ## Build the programs into bin/, except bizra-lake
 # It comes second, because it shares many packages with the other programs.
 build-lake: build ## Also build bizra-lake, which is a module of its own with large dependencies
 	@MODULE=storage/lake test/tools/compile.sh -ldflags '$(LDFLAGS)' -o '$(CURDIR)/bin/' ./cmd/bizra-lake
+
+.PHONY: build-repeatable
+build-repeatable: ## Build bin/bizra-sim-repeatable, for which the same seed gives the same run (only for debugging)
+	@test/tools/repeatable/build.sh
 
 .PHONY: install uninstall
 install: build-lake ## Put all programs on the PATH (BINDIR=FOLDER chooses where)

@@ -98,6 +98,19 @@ sim) ## Run every scenario of the simulator at full size: hours; FLAGS=--small f
 	scenario() { bin/bizra-sim --scenario "$(basename "$1" .yaml)" --html= "${flags[@]}"; }
 	each scenario sim/scenarios/*.yaml
 	;;
+repeatable) ## Run five random plans twice with bizra-sim-repeatable, and compare every write to the network; FLAGS='7 8' for other seeds
+	make --no-print-directory build-repeatable
+	[ $# -gt 0 ] || set -- 1 2 3 4 5
+	mkdir -p bin/traces
+	trace() { bin/bizra-sim-repeatable --swarm --seed "$1" --html= --trace "$2" >"$2.report"; }
+	compare() {
+		local first=bin/traces/$1.first second=bin/traces/$1.second
+		trace "$1" "$first" || return
+		trace "$1" "$second" || return
+		[ -s "$first" ] && cmp "$first" "$second" && echo "both runs made the same $(wc -l <"$first") writes"
+	}
+	each compare "$@"
+	;;
 upgrade) ## Upgrade a region under load from an earlier commit, and go back; UPGRADE_FROM=COMMIT chooses it
 	rm -rf bin/old && mkdir bin/old
 	git archive "${UPGRADE_FROM:?run make check-upgrade}" | tar -x -C bin/old
