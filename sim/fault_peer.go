@@ -81,7 +81,7 @@ func (m method) attack(f *Fault, w *World) error {
 			}
 		}
 		if a.victim == nil {
-			return errors.New("sim: eclipse: no member is left to surround")
+			return errors.Join(fmt.Errorf("%w: no member is left to surround (eclipse)", errNoTarget), f.repair())
 		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())

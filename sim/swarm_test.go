@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -96,6 +97,24 @@ func TestALiarMayStopItsMembers(t *testing.T) {
 				"{kind: bad-entry, named: [b], at: 3s}")
 		})
 	}
+}
+
+// TestAnEclipseWithoutAVictimIsLeftOut: the only member of a region cannot surround itself.
+func TestAnEclipseWithoutAVictimIsLeftOut(t *testing.T) {
+	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
+		fault, err := NewFault(FaultConfig{Kind: "eclipse"})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		err = fault.Begin(w)
+		if !errors.Is(err, errNoTarget) {
+			t.Fatalf("got %v, want %v", err, errNoTarget)
+		}
+		if fault.affects(fault.victims[0]) {
+			t.Error("the fault still holds its attacker")
+		}
+	})
 }
 
 // TestStrangersFollowFromTheSeed checks that two runs of a plan have the same peers, including those that a fault adds.
