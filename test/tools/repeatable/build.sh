@@ -60,6 +60,11 @@ change runtime/time.go 't.rand = cheaprand()' 't.rand = uint32(repeatableRand())
 change crypto/internal/sysrand/rand.go '^import ($' '& "math/rand/v2"'
 begin crypto/internal/sysrand/rand.go Read 'for i := range b { b[i] = byte(rand.Uint32()) }; return'
 
+# A select starts its timers in the order in which it locks their channels. That is by age here, and not by address.
+change runtime/chan.go '^	lock mutex$' '&; serial uintptr'
+change runtime/chan.go 'c.elemtype = elem$' '&; c.serial = repeatable.channels.Add(1)'
+begin runtime/select.go '(c \*hchan) sortkey' 'return c.serial'
+
 # The order of a map depends neither on addresses nor on the thread that made it before the bubble began.
 # Keys with the same hash must fit into one table, so tables get the largest size that Go's code allows.
 begin runtime/rand.go maps_rand 'if getg().bubble == nil { return 0 }'
