@@ -135,8 +135,8 @@ func (c Config) startsAfter(n *Node) time.Duration {
 	}
 
 	const waves = 8
-	wave := time.Duration(1 + n.Index%waves)
-	return c.StartWithin * wave / waves
+	wave := 1 + n.Index%waves
+	return c.StartWithin * time.Duration(wave) / waves
 }
 
 // nodes returns the total number of nodes.

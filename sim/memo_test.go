@@ -306,7 +306,7 @@ func TestARefusedBatchChangesNoCopy(t *testing.T) {
 		shared, plain := openBoth(t, m, fed, "computes", "reuses")
 
 		// The batch skips the entry after its good ones.
-		batch := append(history.entries[:good:good], history.entries[good+1])
+		batch := slices.Concat(history.entries[:good], history.entries[good+1:good+2])
 		list, _, err := follow.ParseEntries(batch, true)
 		if err != nil {
 			t.Fatal(err)

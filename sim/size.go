@@ -56,11 +56,11 @@ func (s Size) workload() Workload {
 	return Workload{Turns: cmp.Or(s.Turns, s.Rounds*regions), Rate: s.Rate, Duration: time.Duration(s.Duration)}
 }
 
-// Bytes of memory for the parts of a run, with the least room for garbage. They were fitted to the peaks of runs
-// with a tight --memory.
+// Bytes of memory for the parts of a run, with the least room for garbage. They follow from the peaks of runs
+// with 10,000 nodes.
 const (
 	processBytes = 160 << 20
-	nodeBytes    = 440 << 10
+	nodeBytes    = 452 << 10
 	voterBytes   = 1 << 20  // on top of nodeBytes
 	copyBytes    = 20 << 10 // for each voter and other region
 	laptopBytes  = 640 << 10

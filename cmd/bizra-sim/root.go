@@ -58,7 +58,7 @@ FATE and a budget, and tool calls use licences from the region's market. One pro
 An auditor checks the promises of the system. A target is "Met" only if the run has tested it.
 
 Without flags, it simulates 10,000 nodes in 33 regions, which all work at once. A leader loses power, and a
-region signs two checkpoints that contradict each other. This takes about 90 seconds on two cores, and 4.8 GiB
+region signs two checkpoints that contradict each other. This takes about two minutes on two cores, and 4.8 GiB
 of memory, because identical work is shared between nodes. The lie needs 4 regions, and the crash 3 voters.
 Other scenarios have other faults and sizes. Flags override what a scenario says.
 

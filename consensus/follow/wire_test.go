@@ -151,8 +151,13 @@ func FuzzReadFrame(f *testing.F) {
 	f.Add(append(framed(1), '0')) // only a version
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bytes.NewReader(b)
+		var cache FrameCache
 		for {
+			cached, cacheErr := cache.read(bytes.NewReader(b[len(b)-r.Len():]))
 			got, err := readFrame(r)
+			if (cacheErr == nil) != (err == nil) || err == nil && !reflect.DeepEqual(cached.frame, got) {
+				t.Fatalf("the cache gave %+v and %v, want %+v and %v", cached, cacheErr, got, err)
+			}
 			if err != nil {
 				if errors.Is(err, io.EOF) && !errors.Is(err, p2p.ErrFrameMalformed) && r.Len() > 0 {
 					t.Fatalf("%d bytes were left at the end", r.Len())

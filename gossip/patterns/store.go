@@ -122,7 +122,10 @@ func Open(payload []byte) (*pci.Envelope, error) {
 	if err != nil {
 		return nil, err
 	}
-	return env, env.Verify()
+	if err := env.Verify(); err != nil {
+		return nil, err
+	}
+	return env, nil
 }
 
 // openWith calls open, unless there is a cache. With that, all nodes of a process hold the same envelope.

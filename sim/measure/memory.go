@@ -37,7 +37,7 @@ func FreeMemory() int64 {
 	if reserved > 0 && unix.Getrlimit(unix.RLIMIT_AS, &addresses) == nil {
 		free = min(free, addresses.Cur-uint64(reserved))
 	}
-	return int64(free) //nolint:gosec // at most MaxInt64
+	return int64(free)
 }
 
 // CheckMemory returns an error if a plan needs more than the free bytes. The error names a number of nodes that fits.
