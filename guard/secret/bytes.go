@@ -1,5 +1,7 @@
 package secret
 
+import "encoding/binary"
+
 const (
 	digits       = "0123456789"
 	alphanumeric = digits + "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
@@ -28,10 +30,7 @@ func (s *byteSet) nextRun(text string, from, least int) (start, end int) {
 		end = from + least
 		start = s.runStart(text, from, end)
 		if start == from {
-			for end < len(text) && s[text[end]] {
-				end++
-			}
-			return start, end
+			return start, s.runEnd(text, end)
 		}
 		from = start
 	}
@@ -44,6 +43,34 @@ func (s *byteSet) runStart(text string, first, end int) int {
 		end--
 	}
 	return end
+}
+
+// runEnd returns the end of the run that goes on at a position.
+func (s *byteSet) runEnd(text string, from int) int {
+	for from < len(text) && s[text[from]] {
+		from++
+	}
+	return from
+}
+
+// nextCapital returns the position of the next letter from A to Z, or the length of the text.
+func nextCapital(text string, from int) int {
+	const ones, tops = 0x0101010101010101, 0x8080808080808080
+
+	// Test eight bytes at once. Without their top bits, no sum carries into the next byte.
+	for ; from+8 <= len(text); from += 8 {
+		word := binary.LittleEndian.Uint64([]byte(text[from : from+8]))
+		fromA := word&^tops + (0x80-'A')*ones
+		afterZ := word&^tops + (0x7f-'Z')*ones
+		if fromA&^afterZ&^word&tops != 0 {
+			break
+		}
+	}
+
+	for from < len(text) && text[from]-'A' >= 26 {
+		from++
+	}
+	return from
 }
 
 // mixesCases reports whether a text has many letters of both cases, as base64 has. Paths and digests do not.

@@ -108,7 +108,8 @@ type keyword struct {
 
 // ruleIndex has the keywords of the rules by their first three bytes.
 type ruleIndex struct {
-	buckets  [trigrams]uint16 // positions in keywords; the first list there is empty
+	used     [trigrams / 64]uint64 // a bit for each bucket with keywords; unlike buckets, it fits the fastest cache
+	buckets  [trigrams]uint16      // positions in keywords; the first list there is empty
 	keywords [][]keyword
 }
 
@@ -132,6 +133,7 @@ func (x *ruleIndex) add(word keyword) {
 				x.buckets[start] = uint16(len(x.keywords)) //nolint:gosec // at most one for each trigram
 				x.keywords = append(x.keywords, nil)
 			}
+			x.used[start/64] |= 1 << (start % 64)
 			bucket := x.buckets[start]
 			x.keywords[bucket] = append(x.keywords[bucket], word)
 		}
@@ -139,12 +141,16 @@ func (x *ruleIndex) add(word keyword) {
 }
 
 // next returns the first position from a given one on where a keyword may begin, or the length of the text.
+// Inlined, the loop would run out of registers.
+//
+//go:noinline
 func (x *ruleIndex) next(text string, from int) (int, []keyword) {
-	var last trigram
-	for i := from; i < len(text); i++ {
-		last = last.push(text[i])
-		if x.buckets[last] != 0 && i >= from+2 {
-			return i - 2, x.keywords[x.buckets[last]]
+	var recent uint64 // five bits of each byte; it ends with the last [trigram]
+	rest := text[from:]
+	for i := range len(rest) {
+		recent = recent<<5 | uint64(rest[i]&31)
+		if x.used[recent%trigrams/64]&(1<<(recent%64)) != 0 && i >= 2 {
+			return from + i - 2, x.keywords[x.buckets[recent%trigrams]]
 		}
 	}
 	return len(text), nil

@@ -44,15 +44,18 @@ func privateKeys(text string) (found []hit) {
 
 // nextLine returns the next long run of base64 with its padding. If there is none, it starts at the end of the text.
 func nextLine(text string, from int) span {
-	start, end := base64Bytes.nextRun(text, from, lineBytesMin)
-	for start < end && !mixesCases(text[start:min(end, start+keyBytesMax)]) {
-		start, end = base64Bytes.nextRun(text, end, lineBytesMin)
-	}
+	// A line has capitals. A search for them passes quickly over digests, which make up much of a proof.
+	for capital := nextCapital(text, from); capital < len(text); capital = nextCapital(text, from) {
+		start := base64Bytes.runStart(text, from, capital)
+		end := base64Bytes.runEnd(text, capital)
 
-	for end < len(text) && text[end] == '=' {
-		end++
+		if end-start >= lineBytesMin && mixesCases(text[start:min(end, start+keyBytesMax)]) {
+			afterPadding := strings.TrimLeft(text[end:], "=")
+			return span{start: start, end: len(text) - len(afterPadding)}
+		}
+		from = end
 	}
-	return span{start: start, end: end}
+	return span{start: len(text), end: len(text)}
 }
 
 // continues reports whether two lines belong to one block.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"github.com/bizra/bizra/guard/match"
 )
@@ -117,7 +118,9 @@ func (f *keyForms) add(beginning string) {
 }
 
 // next returns the first position from i on where a credential may begin. It never skips position 0 or the last two positions,
-// because the search needs one byte before a position and two after it.
+// because the search needs one byte before a position and two after it. Inlined, the loop would run out of registers.
+//
+//go:noinline
 func (f *keyForms) next(text string, i int) int {
 	if i == 0 {
 		return 0
@@ -168,7 +171,7 @@ func ownMatches(text string, skipData bool) []Match {
 			m = password(text, i)
 		case c == 'e' && i >= noTokenBefore && strings.HasPrefix(text[i:], "eyJ"):
 			m, noTokenBefore = webToken(text, i)
-		default:
+		case len(known.prefixes[c]) > 0:
 			m = issuedKey(text, i, known.prefixes[c])
 		}
 		if m.End == 0 && (text[i] == '=' || text[i] == ':') {
@@ -265,7 +268,7 @@ func named(text string, at int) Match {
 			return Match{at + 1, end, "Telegram token"}
 		}
 	}
-	if endsSoon(text[at+1 : min(len(text), at+14)]) {
+	if !mayNameSecret(text[max(0, at-40):at]) || endsSoon(text[at+1:min(len(text), at+14)]) {
 		return Match{}
 	}
 	name := nameBefore(text[max(0, at-40):at])
@@ -288,15 +291,34 @@ func named(text string, at int) Match {
 
 // nameBefore returns the name at the end of a text, without quotes and in lower case.
 func nameBefore(text string) string {
-	end := len(text)
-	for end > 0 && (text[end-1] == ' ' || text[end-1] == '"' || text[end-1] == '\'') {
-		end--
-	}
+	end := afterNameBytes.runStart(text, 0, len(text))
 	start := end
-	for start > 0 && (letterOrDigit(text[start-1]) || strings.IndexByte(" \t\n\"'{,;(", text[start-1]) < 0) {
+	for start > 0 && !beforeNameBytes[text[start-1]] {
 		start--
 	}
 	return strings.ToLower(text[start:end])
+}
+
+var (
+	beforeNameBytes = setOf(" \t\n\"'{,;(")
+	afterNameBytes  = setOf(" \"'")
+)
+
+// mayNameSecret is a quick test of the name at the end of a text, for JSON with its many names. Each word of
+// [namesSecret] has "k", "w" or "cr".
+func mayNameSecret(text string) bool {
+	var following byte
+	for i := afterNameBytes.runStart(text, 0, len(text)) - 1; i >= 0 && !beforeNameBytes[text[i]]; i-- {
+		lower := text[i] | 0x20
+		if lower == 'k' || lower == 'w' || (lower == 'c' && following == 'r') {
+			return true
+		}
+		if lower >= utf8.RuneSelf { // the lower case of the Kelvin sign is "k"
+			return true
+		}
+		following = lower
+	}
+	return false
 }
 
 func namesSecret(name string) bool {
