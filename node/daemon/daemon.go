@@ -49,6 +49,7 @@ type Daemon struct {
 	level       slog.LevelVar
 	control     *access.Control // nil if the node has started without tokens and logins
 	stopProfile func() error
+	stopTuning  func()
 }
 
 // Start starts a node with the given options, and those that [Options.Settle] adds. With the option join, it first makes a home if there is none.
@@ -78,11 +79,15 @@ func Start(ctx context.Context, given *Options, p Program) (*Daemon, error) {
 	if err := d.joinAndStart(ctx, cfg, p.Homes); err != nil {
 		return nil, errors.Join(err, d.stopProfile())
 	}
+	d.stopTuning = tuneCollector()
 	return d, nil
 }
 
 // Close stops the node.
-func (d *Daemon) Close() error { return errors.Join(d.Node.Close(), d.stopProfile()) }
+func (d *Daemon) Close() error {
+	d.stopTuning()
+	return errors.Join(d.Node.Close(), d.stopProfile())
+}
 
 // CatchUp waits until the node is ready or has failed, but only for some seconds. It returns an error only if the context ends.
 func (d *Daemon) CatchUp(ctx context.Context) error {
