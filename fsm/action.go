@@ -62,6 +62,8 @@ const (
 
 // action is the parsed payload.data of a proof. Only the fields for its name are set.
 type action struct {
+	reader pci.ObjectReader // kept from one proof to the next, to save allocations
+
 	name     string
 	operator bool // only operators of the region may send it
 	anyone   bool // agents and operators may send it
@@ -130,8 +132,8 @@ func NeedsOperator(action string) bool {
 
 // read parses and checks payload.data. That is the second half of the gate SCHEMA.
 func (a *action) read(env *pci.Envelope, region string, hasMarket bool) error {
-	o := pci.ReadObject(env.Payload.Data)
-	*a = action{name: env.Payload.Action, operator: NeedsOperator(env.Payload.Action)}
+	*a = action{reader: a.reader, name: env.Payload.Action, operator: NeedsOperator(env.Payload.Action)}
+	o := a.reader.Read(env.Payload.Data)
 	headed := false
 	switch a.name {
 	case ActionSessionOpen:
@@ -436,7 +438,8 @@ func (a *action) readTransition(o *pci.Object) {
 
 // readMeta reads the members of data.meta that the gates use. It ignores others.
 func (w *work) readMeta(o *pci.Object, meta pci.Value) {
-	members := meta.Members() // each call of Get would read the object again
+	// Each call of Get would read the object again.
+	members := meta.AppendMembers(make([]pci.Member, 0, metaMembersMax))
 	if meta.Kind() != pci.ObjectKind || len(members) > metaMembersMax {
 		o.Fault("data.meta must be an object of at most %d members", metaMembersMax)
 		return

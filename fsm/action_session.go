@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ntu"
@@ -70,6 +71,9 @@ func (m *Machine) applySession(j *judgement) (err error) {
 	if err := m.checkLicences(j); err != nil {
 		return err
 	}
+
+	// The cache must not keep a change that gets no entry. [Machine.writeChange] puts the record back.
+	m.sessions.remove([]byte(s.ID))
 	rec.Session = *next
 	rec.setBudgets(next.Last.Hash, j.out.Budget)
 	if transition {
@@ -107,7 +111,16 @@ func (m *Machine) openSession(j *judgement) error {
 	if j.session != nil {
 		return refuse(pci.RejectStateMismatch, session.ReasonSessionExists)
 	}
-	m.putSession(j, &sessionRecord{Session: session.Open(j.act.step)})
+
+	// The record is cached. Its strings are parts of the envelope, which would stay in memory with them.
+	opened := session.Open(j.act.step)
+	opened.ID = strings.Clone(opened.ID)
+	opened.Opener = strings.Clone(opened.Opener)
+	for i, agent := range opened.Agents {
+		opened.Agents[i] = strings.Clone(agent)
+	}
+
+	m.putSession(j, &sessionRecord{Session: opened})
 	return nil
 }
 

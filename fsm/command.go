@@ -42,11 +42,11 @@ type Command struct {
 
 // proof returns the i-th proof. It reuses the envelope in Decoded if that has the same bytes, and otherwise decodes
 // canonical. Then the envelope refers to canonical, which must not change any more.
-func (c *Command) proof(i int, canonical []byte, d *pci.Decoder) (*pci.Envelope, error) {
+func (c *Command) proof(i int, canonical []byte) (*pci.Envelope, error) {
 	if i < len(c.Decoded) && bytes.Equal(c.Decoded[i].Canonical(), canonical) {
 		return c.Decoded[i], nil
 	}
-	return d.Canonical(canonical)
+	return pci.DecodeShared(canonical)
 }
 
 type command struct {
@@ -91,7 +91,7 @@ func newEncoding() (encoding, error) {
 	return encoding{enc, dec}, nil
 }
 
-// mustMarshal encodes a command or its payload.
+// mustMarshal encodes the payload of a command.
 func mustMarshal(v any) []byte {
 	e, err := newEncoding()
 	if err != nil {
@@ -104,7 +104,25 @@ func mustMarshal(v any) []byte {
 	return b
 }
 
-func mustEncode(c command) []byte { return append([]byte{commandVersion}, mustMarshal(c)...) }
+// mustEncode encodes a command. The CBOR library gives the same bytes, but would copy each proof three times.
+func mustEncode(c command) []byte {
+	const fields, headBytesMax = 4, 9
+	size := (1+fields)*headBytesMax + len(c.Payload)
+	for _, proof := range c.Proofs {
+		size += headBytesMax + len(proof)
+	}
+
+	w := cborWriter{append(make([]byte, 0, size), commandVersion)}
+	w.head(cborArray, fields)
+	w.int(int64(c.Kind))
+	w.int(c.StampMillis)
+	w.slice(cborArray, len(c.Proofs), c.Proofs == nil)
+	for _, proof := range c.Proofs {
+		w.bytes(proof)
+	}
+	w.bytes(c.Payload)
+	return w.b
+}
 
 // EncodeProofs returns the command that submits proofs, each in canonical form with its signature. There may be at most
 // [BatchProofsMax] proofs and [BatchBytesMax] bytes.

@@ -1,14 +1,18 @@
 package fsm_test
 
 import (
+	"bytes"
 	"fmt"
 	"reflect"
 	"runtime"
+	"slices"
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/testfed"
+	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
 
 // TestProofsAreDecodedOnce: the leader's machine reuses the proofs that the leader has decoded, but only if they are exactly those of the
@@ -44,5 +48,96 @@ func TestProofsAreDecodedOnce(t *testing.T) {
 		if name == "the command's own" && allocations+2*proofs > decoding {
 			t.Errorf("%d allocations, and %d where %d proofs are decoded: they were decoded again", allocations, decoding, proofs)
 		}
+	}
+}
+
+// TestTransitionAllocations uses many sessions in turn, as a busy region does. The count includes the store in memory.
+func TestTransitionAllocations(t *testing.T) {
+	const sessions, steps, allocationsMax = 64, 4, 40
+	r := newRig(t, testfed.New(1, 1, testfed.DefaultRules, testfed.Open, testfed.Unlimited))
+	agent := r.fed.Agent("agent", start)
+
+	var receipts []fsm.Receipt
+	for i := range sessions {
+		receipts = append(receipts, r.want(pci.Success, agent.Sign("session.open", open(fmt.Sprint("s", i)), "")))
+	}
+
+	var allocations uint64
+	for number := range steps {
+		var proofs []*pci.Envelope
+		for _, last := range receipts {
+			step := agentwork.CallStep(last.Session, number, last.Head)
+			proofs = append(proofs, agent.Sign(step.Action, step.Data, step.Head))
+		}
+
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		receipts = r.submit(proofs...)
+		runtime.ReadMemStats(&after)
+		allocations += after.Mallocs - before.Mallocs
+
+		if !receipts[0].Accepted() {
+			t.Fatal(receipts[0].Message())
+		}
+	}
+
+	each := allocations / (sessions * steps)
+	t.Logf("%d allocations for a transition", each)
+	if each > allocationsMax {
+		t.Errorf("want at most %d", allocationsMax)
+	}
+}
+
+// TestCopyComparesEveryByte damages the entry of a transition at each place. A copy does not parse its outcome.
+func TestCopyComparesEveryByte(t *testing.T) {
+	r := newRig(t, testfed.New(1, 1, testfed.DefaultRules, testfed.Open))
+	agent := r.fed.Agent("agent", start)
+	opened := r.want(pci.Success, agent.Sign("session.open", open("s"), ""))
+	step := agentwork.CallStep("s", 0, opened.Head)
+	proof := agent.Sign(step.Action, step.Data, step.Head)
+	r.want(pci.Success, proof)
+
+	var entries [][]byte
+	for index := range r.size() {
+		entry, err := r.entry(index)
+		if err != nil {
+			t.Fatal(err)
+		}
+		entries = append(entries, entry.AppendCanonical(nil))
+	}
+	honest := entries[len(entries)-1]
+
+	replica, err := fsm.Open(store.NewMemory(), fsm.Config{
+		Region:   "a",
+		Document: func([32]byte) ([]byte, bool) { return r.fed.Document.Canonical(), true },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer replica.Close()
+	if err := replica.ApplyEntries(entries[:len(entries)-1]); err != nil {
+		t.Fatal(err)
+	}
+
+	execute := func(data []byte) error {
+		parsed, err := fsm.ParseToExecute(data)
+		if err != nil {
+			return err
+		}
+		return replica.ApplyParsed([]*fsm.Entry{parsed}, [][]byte{data})
+	}
+
+	// The signature protects the envelope, and the time is the leader's choice.
+	first := len(`{"envelope":`) + len(proof.Canonical())
+	for at := first; at < bytes.LastIndex(honest, []byte(`"time":`)); at++ {
+		flipped := slices.Concat(honest[:at], []byte{honest[at] ^ 1}, honest[at+1:])
+		spaced := slices.Concat(honest[:at], []byte(" "), honest[at:])
+		if execute(flipped) == nil || execute(spaced) == nil {
+			t.Fatalf("the copy accepted damage before %s", honest[at:])
+		}
+	}
+
+	if err := execute(honest); err != nil {
+		t.Errorf("the copy refused the honest entry: %v", err)
 	}
 }

@@ -29,6 +29,21 @@ func TestSessionRecordIsCBOR(t *testing.T) {
 	})
 }
 
+func TestCommandIsCBOR(t *testing.T) {
+	commands := rapid.Make[command]()
+	rapid.Check(t, func(t *rapid.T) {
+		c := commands.Draw(t, "command")
+		if rapid.Bool().Draw(t, "without content") {
+			c = command{Kind: c.Kind}
+		}
+
+		want := append([]byte{commandVersion}, mustMarshal(c)...)
+		if got := mustEncode(c); !bytes.Equal(got, want) {
+			t.Fatalf("the command is encoded as\n%x, but the library gives\n%x", got, want)
+		}
+	})
+}
+
 // TestGoldenEncoding pins which encodings of a command and of a record the CBOR library reads, and as what. All replicas must
 // read the same. How it writes them is part of the state that TestGoldenCommands pins.
 func TestGoldenEncoding(t *testing.T) {

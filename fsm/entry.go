@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"fmt"
+	"slices"
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/market"
@@ -30,6 +31,7 @@ const (
 	// entryOverheadMax is the most bytes of an entry beside its envelope. A test checks that the ledger accepts the longest
 	// entry.
 	entryOverheadMax = 8 << 10
+	entryBytesMax    = pci.EnvelopeBytesMax + entryOverheadMax
 )
 
 // Entry is a leaf of the ledger.
@@ -53,17 +55,19 @@ func (e *Entry) AppendCanonical(b []byte) []byte {
 	if e.Envelope != nil {
 		envelope = e.Envelope.Canonical()
 	}
-	return pci.AppendObject(b, func(m *pci.Members) { e.members(m, &envelope) })
+	return pci.AppendObject(b, func(m *pci.Members) { e.members(m, &envelope, true) })
 }
 
-func (e *Entry) members(m *pci.Members, envelope *[]byte) {
+func (e *Entry) members(m *pci.Members, envelope *[]byte, withOutcome bool) {
 	if e.AheadMillis != 0 || m.Has("ahead") {
 		m.Int("ahead", &e.AheadMillis)
 	}
 	m.Raw("envelope", envelope)
 	m.Int("index", &e.Index)
 	m.Text("kind", &e.Kind, 16)
-	m.Object("outcome", func(m *pci.Members) { e.Outcome.members(m, e.Kind) })
+	if withOutcome {
+		m.Object("outcome", func(m *pci.Members) { e.Outcome.members(m, e.Kind) })
+	}
 	m.Text("region", &e.Region, 63)
 	m.Int("time", &e.TimeMillis)
 	version := int64(entryVersion)
@@ -73,8 +77,28 @@ func (e *Entry) members(m *pci.Members, envelope *[]byte) {
 const null = "null"
 
 // ParseEntry parses the data of a leaf. It accepts only the canonical form, and only known versions and kinds.
-func ParseEntry(data []byte) (*Entry, error) {
-	v, err := pci.Parse(data, pci.Limits{BytesMax: pci.EnvelopeBytesMax + entryOverheadMax, DepthMax: pci.DepthMax + 1})
+func ParseEntry(data []byte) (*Entry, error) { return parseEntry(data, true) }
+
+// ParseToExecute is [ParseEntry] for [Machine.ApplyParsed]. For a transition, it leaves the outcome empty and does not
+// check the canonical form. The machine computes the whole entry again, and compares every byte of it with data.
+func ParseToExecute(data []byte) (*Entry, error) { return parseEntry(data, false) }
+
+// cutEnvelope decodes the envelope of an entry, and returns the entry with null in its place. So the envelope's text is
+// read only once. If there is no valid envelope, it returns nil and the whole entry.
+func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
+	const name = `"envelope":`
+	before, value, _ := bytes.Cut(data, []byte(name)) // in a valid entry, only a number can precede it
+
+	envelope, after := pci.CutEnvelope(value)
+	if envelope == nil || len(data) > entryBytesMax {
+		return nil, data
+	}
+	return envelope, slices.Concat(before, []byte(name+null), after)
+}
+
+func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
+	decoded, rest := cutEnvelope(data)
+	v, err := pci.Parse(rest, pci.Limits{BytesMax: entryBytesMax, DepthMax: pci.DepthMax + 1})
 	if err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)
 	}
@@ -82,13 +106,20 @@ func ParseEntry(data []byte) (*Entry, error) {
 	if ver := o.Int("v"); ver != entryVersion {
 		o.Fault("entry version %d is not known to this program, which knows version %d: a newer bizra may read it", ver, entryVersion)
 	}
-	var e Entry
+
+	isTransition := decoded != nil && decoded.Payload.Action == ActionSessionTransition
+	withOutcome := needsOutcome || !isTransition
+	if !withOutcome {
+		o.Any("outcome") // marks it as known
+	}
+
+	e := Entry{Envelope: decoded}
 	var envelope []byte
-	o.Read(func(m *pci.Members) { e.members(m, &envelope) })
+	o.Read(func(m *pci.Members) { e.members(m, &envelope, withOutcome) })
 	switch e.Kind {
 	case EntryProof:
 	case EntryGenesis, EntryVersion, EntryBreaker, EntryEpoch, EntryDocument:
-		if string(envelope) != null {
+		if decoded != nil || string(envelope) != null {
 			o.Fault("an entry of kind %s has no envelope", e.Kind)
 		}
 	default:
@@ -97,12 +128,12 @@ func ParseEntry(data []byte) (*Entry, error) {
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)
 	}
-	if e.Kind == EntryProof {
+	if e.Kind == EntryProof && decoded == nil { // find out what is wrong with it
 		if e.Envelope, err = pci.DecodeCanonical(envelope); err != nil {
 			return nil, fmt.Errorf("decode entry: envelope: %w", err)
 		}
 	}
-	if !bytes.Equal(e.AppendCanonical(make([]byte, 0, len(data))), data) {
+	if withOutcome && !bytes.Equal(e.AppendCanonical(make([]byte, 0, len(data))), data) {
 		return nil, fmt.Errorf("decode entry: not in canonical form")
 	}
 	return &e, nil

@@ -80,9 +80,8 @@ type loadedState struct {
 	headWritten head // the head as txn or the store has it
 	activity    *activity
 	nonces      nonces
-	recent      []row          // rows of the newest entries, in order; not yet in the index
-	sessions    generations    // by id: the index of the session's newest entry in 8 bytes, then its record
-	latest      *sessionRecord // decoded record in the newest entry that changed a session; nil after a proof has taken it
+	recent      []row                      // rows of the newest entries, in order; not yet in the index
+	sessions    generations[cachedSession] // by id
 	agents      agentCache
 	pending     map[string]bool // state keys that changed since the commitment was updated; true if the store has a mark for the key
 	market      *market.Market  // reads and writes scratch; nil until it is needed
@@ -110,7 +109,6 @@ type currentCall struct {
 
 // buffers are reused for each proof, to save allocations.
 type buffers struct {
-	decoder pci.Decoder
 	current judgement // the current proof
 	written []byte    // the newest entry
 	row     []byte    // its row
@@ -165,7 +163,7 @@ func (m *Machine) reload() (err error) {
 	m.txn.Reset()
 	m.scratch.Reset()
 	m.cache.clear()
-	m.loadedState = loadedState{sessions: newGenerations(cacheRecordsMax), agents: newAgentCache(), pending: map[string]bool{}}
+	m.loadedState = loadedState{sessions: newSessionCache(), agents: newAgentCache(), pending: map[string]bool{}}
 	m.rulesInForce, m.currentCall = rulesInForce{}, currentCall{}
 	if m.log, err = ledger.Open(m.st); err != nil {
 		return err
@@ -345,7 +343,7 @@ func (m *Machine) execute(c *Command, res *Result) error {
 		}
 		res.Receipts = make([]Receipt, len(cmd.Proofs))
 		for i, b := range cmd.Proofs {
-			env, err := c.proof(i, b, &m.decoder)
+			env, err := c.proof(i, b)
 			if err != nil {
 				// Only a faulty leader proposes such a proof. Every replica refuses it.
 				res.Receipts[i] = Receipt{Code: pci.CodeOf(err), Reason: err.Error(), Region: m.cfg.Region}

@@ -167,6 +167,9 @@ func FuzzParseEntry(f *testing.F) {
 	f.Add(e.AppendCanonical(nil))
 	e = fsm.Entry{Kind: fsm.EntryEpoch, Region: "a", Index: 9, TimeMillis: start, Outcome: fsm.Outcome{Epoch: &outcome.Epoch{Number: 3, Epochs: 2, GiniAfter: 350_000, Cap: 5}}}
 	f.Add(e.AppendCanonical(nil))
+	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", AheadMillis: 1}
+	e.Envelope = fed.Agent("x", start).Sign(fsm.ActionSessionTransition, map[string]any{"envelope": nil}, "")
+	f.Add(e.AppendCanonical(nil))
 	licence := int64(4)
 	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: 10, TimeMillis: start, Envelope: fed.Agent("x", start).Sign("market.release", inMarket("licence", 4), "")}
 	for _, e.Outcome.Proof = range []outcome.Proof{{Details: outcome.Details{Market: &outcome.Trade{Licence: &licence, Paid: 1, Tax: 2, Lapsed: []int64{5}, Revoked: []int64{6, 7}}}}, {Details: outcome.Details{Market: &outcome.Trade{}}},
@@ -177,6 +180,18 @@ func FuzzParseEntry(f *testing.F) {
 		e, err := fsm.ParseEntry(b)
 		if err == nil && string(e.AppendCanonical(nil)) != string(b) {
 			t.Fatalf("accepted %q, which is not the canonical form", b)
+		}
+
+		short, shortErr := fsm.ParseToExecute(b)
+		if err != nil {
+			return
+		}
+		if shortErr != nil {
+			t.Fatalf("only ParseToExecute refuses %q: %v", b, shortErr)
+		}
+		short.Outcome = e.Outcome
+		if got := short.AppendCanonical(nil); string(got) != string(b) {
+			t.Fatalf("ParseToExecute reads %q as %q", b, got)
 		}
 	})
 }

@@ -174,7 +174,8 @@ func (m *Machine) ApplyEntries(entries [][]byte) error {
 	return m.ApplyParsed(parsed, entries)
 }
 
-// ApplyParsed is [Machine.ApplyEntries] for parsed entries: parsed[i] is the result of [ParseEntry] for entries[i].
+// ApplyParsed is [Machine.ApplyEntries] for parsed entries: parsed[i] is the result of [ParseEntry] or
+// [ParseToExecute] for entries[i].
 func (m *Machine) ApplyParsed(parsed []*Entry, entries [][]byte) error {
 	if m.stopped != nil {
 		return m.stopped

@@ -19,8 +19,8 @@ const (
 // store.
 type recordCache struct {
 	st    store.Getter
-	state generations
-	tree  generations // each seal reads the upper nodes again
+	state generations[[]byte]
+	tree  generations[[]byte] // each seal reads the upper nodes again
 }
 
 func newRecordCache(st store.Getter) *recordCache {
@@ -30,11 +30,13 @@ func newRecordCache(st store.Getter) *recordCache {
 }
 
 func (c *recordCache) clear() {
-	c.state, c.tree = newGenerations(cacheRecordsMax), newGenerations(cacheTreeRecordsMax)
+	size := func(record []byte) int { return len(record) }
+	c.state = newGenerations(cacheRecordsMax, size)
+	c.tree = newGenerations(cacheTreeRecordsMax, size)
 }
 
 // records returns the cache for a key, or nil if records of its kind are not cached.
-func (c *recordCache) records(key []byte) *generations {
+func (c *recordCache) records(key []byte) *generations[[]byte] {
 	switch key[0] {
 	case keyState:
 		return &c.state
@@ -75,18 +77,19 @@ func (c *recordCache) committed(writes []store.Write) {
 
 // generations is a cache with two generations. When the young one is full, it replaces the old one. A value in the young one
 // hides a value in the old one.
-type generations struct {
-	young, old map[string][]byte
-	bytes      int // in young
-	max        int // records in young
+type generations[V any] struct {
+	young, old map[string]V
+	size       func(V) int // in bytes; 0 for the zero value
+	bytes      int         // in young
+	max        int         // records in young
 }
 
-func newGenerations(recordsMax int) generations {
-	return generations{max: recordsMax, young: map[string][]byte{}, old: map[string][]byte{}}
+func newGenerations[V any](recordsMax int, size func(V) int) generations[V] {
+	return generations[V]{max: recordsMax, size: size, young: map[string]V{}, old: map[string]V{}}
 }
 
 // get returns a value, which the caller must not change.
-func (g *generations) get(key []byte) (value []byte, ok bool) {
+func (g *generations[V]) get(key []byte) (value V, ok bool) {
 	if value, ok = g.young[string(key)]; ok {
 		return value, true
 	}
@@ -97,22 +100,22 @@ func (g *generations) get(key []byte) (value []byte, ok bool) {
 }
 
 // put keeps value, which the caller must not change afterwards.
-func (g *generations) put(key, value []byte) {
+func (g *generations[V]) put(key []byte, value V) {
 	if len(g.young) >= g.max || g.bytes >= cacheBytesMax {
 		clear(g.old)
 		g.old, g.young, g.bytes = g.young, g.old, 0
 	}
 	was, again := g.young[string(key)]
-	if g.bytes += len(value) - len(was); !again {
+	if g.bytes += g.size(value) - g.size(was); !again {
 		g.bytes += len(key)
 	}
 	g.young[string(key)] = value
 }
 
-func (g *generations) remove(key []byte) {
+func (g *generations[V]) remove(key []byte) {
 	delete(g.old, string(key))
 	if was, ok := g.young[string(key)]; ok {
-		g.bytes -= len(key) + len(was)
+		g.bytes -= len(key) + g.size(was)
 		delete(g.young, string(key))
 	}
 }

@@ -48,19 +48,23 @@ func loadSession(e encoding, g store.Getter, id string) (rec *sessionRecord, ind
 	return rec, index, err
 }
 
-// session is [loadSession] for the machine, which has the sessions that changed recently in memory.
+// cachedSession is a session that changed recently.
+type cachedSession struct {
+	record *sessionRecord
+	index  int64 // of the newest entry that changed it
+	bytes  int   // estimate of the record's memory: twice its encoding
+}
+
+func newSessionCache() generations[cachedSession] {
+	return newGenerations(cacheRecordsMax, func(s cachedSession) int { return s.bytes })
+}
+
+// session is [loadSession] with the machine's cache. Remove a session from the cache before you change its record.
 func (m *Machine) session(id string) (rec *sessionRecord, index int64, err error) {
-	b, ok := m.sessions.get([]byte(id))
-	if !ok {
-		return loadSession(m.enc, m.txn, id)
+	if cached, ok := m.sessions.get([]byte(id)); ok {
+		return cached.record, cached.index, nil
 	}
-	index, err = entryIndex(b[:8])
-	if m.latest != nil && m.latest.Session.ID == id { // the next step of a chain needs no decoding
-		rec, m.latest = m.latest, nil // the caller may change it
-		return rec, index, err
-	}
-	rec = new(sessionRecord)
-	return rec, index, errors.Join(err, m.enc.dec.Unmarshal(b[8:], rec))
+	return loadSession(m.enc, m.txn, id)
 }
 
 func entryIndex(b []byte) (int64, error) {
@@ -95,10 +99,10 @@ func (m *Machine) writeChange(c *change, index int64, r *row) {
 		m.txn.Set(numbered(keyRecord, index), nil)
 		return
 	}
-	r.previous, r.parent, r.number = c.previous, c.parent, uint32(c.number)              //nolint:gosec // a ledger has fewer entries
-	at := binary.BigEndian.AppendUint64(make([]byte, 0, 8+len(c.record)), uint64(index)) //nolint:gosec // never negative
-	m.latest = c.decoded
-	m.sessions.put([]byte(c.decoded.Session.ID), append(at, c.record...))
+	r.previous, r.parent, r.number = c.previous, c.parent, uint32(c.number) //nolint:gosec // a ledger has fewer entries
+	at := binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(index))  //nolint:gosec // never negative
+	cached := cachedSession{record: c.decoded, index: index, bytes: 2 * len(c.record)}
+	m.sessions.put([]byte(c.decoded.Session.ID), cached)
 	m.txn.Set(numbered(keyRecord, index), c.record)
 	m.txn.Set(sessionKey(c.decoded.Session.ID), at)
 	if c.number > 0 {

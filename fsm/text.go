@@ -37,7 +37,7 @@ func (w *work) measureInput() (budget.Text, error) {
 	if !w.operation.HasInput {
 		return budget.Measure("")
 	}
-	return budget.Measure(string(w.input.AppendCanonical(nil)))
+	return budget.Measure(w.input.Canonical())
 }
 
 // intentUnreadable reports whether the constitution compares the words of the intent, but the envelope has only the

@@ -2,7 +2,6 @@ package pci
 
 import (
 	"bytes"
-	"slices"
 
 	"github.com/zeebo/blake3"
 )
@@ -68,38 +67,58 @@ func Decode(wire []byte) (*Envelope, error) {
 }
 
 // DecodeCanonical is [Decode] for text in canonical form. It refuses any other text with [RejectSchema].
-func DecodeCanonical(b []byte) (*Envelope, error) { return new(Decoder).Canonical(bytes.Clone(b)) }
+func DecodeCanonical(b []byte) (*Envelope, error) { return DecodeShared(bytes.Clone(b)) }
 
-// Decoder decodes many envelopes and reuses its memory. The zero value is ready to use.
-type Decoder struct {
-	canonical []byte // buffer for the canonical form, with which the text is compared
-}
-
-// Canonical is [DecodeCanonical], but the envelope keeps b. The caller must not change b afterwards.
-func (d *Decoder) Canonical(b []byte) (*Envelope, error) {
-	canonical, kind, err := canonicalise(slices.Grow(d.canonical[:0], len(b)), b, Limits{})
-	if err != nil {
+// DecodeShared is [DecodeCanonical], but [Envelope.Canonical] returns b itself, so the caller must not change b
+// afterwards. The envelope's strings do not refer to b: keeping one does not keep a larger buffer in memory.
+func DecodeShared(b []byte) (*Envelope, error) {
+	if err := checkCanonical(b); err != nil {
 		return nil, err
 	}
-	d.canonical = canonical
-	if !bytes.Equal(b, canonical) {
-		return nil, Rejectf(RejectSchema, "the envelope must be in canonical form; it differs at byte %d", difference(b, canonical))
-	}
-	e, err := newEnvelope(b, kind)
+
+	e, err := newEnvelope(b, nil)
 	if err != nil {
 		return nil, err
 	}
 	return e.signed()
 }
 
+// CutEnvelope is [DecodeCanonical] for an envelope at the start of a longer text. It also returns the text after it.
+// If there is no valid envelope, it returns nil and the whole text.
+func CutEnvelope(text []byte) (e *Envelope, rest []byte) {
+	end := valueEnd(text[:min(len(text), EnvelopeBytesMax)], 0, DepthMax)
+	if end == notCanonical {
+		return nil, text
+	}
+
+	e, err := newEnvelope(bytes.Clone(text[:end]), nil)
+	if err != nil || e.Signature == nil {
+		return nil, text
+	}
+	return e, text[end:]
+}
+
+// checkCanonical refuses a text that is not canonical JSON within the limits of an envelope.
+func checkCanonical(text []byte) error {
+	canonical, err := canonicalOf(text, Limits{})
+	if err != nil {
+		return err
+	}
+	if !bytes.Equal(text, canonical) {
+		at := difference(text, canonical)
+		return Rejectf(RejectSchema, "the envelope must be in canonical form; it differs at byte %d", at)
+	}
+	return nil
+}
+
 // Inspect is [Decode] for an envelope that may be unsigned. If the signature is missing, null or malformed, the
 // envelope has a nil Signature. It can show an envelope before it is signed or after it was refused.
 func Inspect(wire []byte) (*Envelope, error) {
-	canonical, kind, err := canonicalise(make([]byte, 0, len(wire)), wire, Limits{})
+	canonical, err := canonicalOf(wire, Limits{})
 	if err != nil {
 		return nil, err
 	}
-	return newEnvelope(canonical, kind)
+	return newEnvelope(bytes.Clone(canonical), nil)
 }
 
 func (e *Envelope) signed() (*Envelope, error) {

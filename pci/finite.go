@@ -3,6 +3,7 @@ package pci
 import (
 	"bytes"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -19,7 +20,8 @@ const exponentOfMax = 308
 // finite reports whether a number fits into a float64. It looks only at the digits, because [strconv.ParseFloat] takes
 // tens of microseconds for a number such as 5e-324, and an envelope can have thousands of them.
 func finite(token []byte) bool {
-	if len(token) < exponentOfMax && !bytes.ContainsAny(token, "eE") {
+	hasExponent := slices.ContainsFunc(token, func(c byte) bool { return c == 'e' || c == 'E' })
+	if len(token) < exponentOfMax && !hasExponent {
 		return true
 	}
 	mantissa, power := token, 0

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"unicode/utf8"
 )
@@ -13,7 +14,7 @@ import (
 // are not valid UTF-8, for numbers that are not finite or not JSON, and for values that exceed the limits of an
 // envelope.
 func FromGo(x any) (Value, error) {
-	text, err := appendGo(nil, x, 0)
+	text, err := appendGo(make([]byte, 0, usualBytes/2), x, 0)
 	if err != nil {
 		return Value{}, fmt.Errorf("making a JSON value: %w", err)
 	}
@@ -24,7 +25,7 @@ func FromGo(x any) (Value, error) {
 	return v, nil
 }
 
-// appendGo appends x as JSON. Members have any order, because Parse sorts them.
+// appendGo appends x in canonical form.
 func appendGo(dst []byte, x any, depth int) ([]byte, error) {
 	if depth > DepthMax {
 		return nil, Rejectf(RejectSchema, "arrays and objects are nested more than %d deep", DepthMax)
@@ -38,10 +39,7 @@ func appendGo(dst []byte, x any, depth int) ([]byte, error) {
 	case bool:
 		return strconv.AppendBool(dst, x), nil
 	case string:
-		if !utf8.ValidString(x) {
-			return nil, Rejectf(RejectSchema, "the string %s is not valid UTF-8", quote(x))
-		}
-		return AppendString(dst, x), nil
+		return appendValidString(dst, x)
 	case int:
 		return strconv.AppendInt(dst, int64(x), 10), nil
 	case int64:
@@ -90,20 +88,31 @@ func appendSlice[T any](dst []byte, elems []T, depth int) (_ []byte, err error) 
 }
 
 func appendMap[T any](dst []byte, members map[string]T, depth int) (_ []byte, err error) {
+	names := make([]string, 0, usualMembers)
+	for name := range members { //detlint:allow the names are sorted below
+		names = append(names, name)
+	}
+	slices.Sort(names)
+
 	dst = append(dst, '{')
-	first := true
-	for name, m := range members { //detlint:allow Parse sorts the members
-		if !first {
+	for i, name := range names {
+		if i > 0 {
 			dst = append(dst, ',')
 		}
-		first = false
-		if dst, err = appendGo(dst, name, depth+1); err != nil {
+		if dst, err = appendValidString(dst, name); err != nil {
 			return nil, err
 		}
 		dst = append(dst, ':')
-		if dst, err = appendGo(dst, m, depth+1); err != nil {
+		if dst, err = appendGo(dst, members[name], depth+1); err != nil {
 			return nil, err
 		}
 	}
 	return append(dst, '}'), nil
+}
+
+func appendValidString(dst []byte, s string) ([]byte, error) {
+	if !utf8.ValidString(s) {
+		return nil, Rejectf(RejectSchema, "the string %s is not valid UTF-8", quote(s))
+	}
+	return AppendString(dst, s), nil
 }

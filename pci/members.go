@@ -110,7 +110,7 @@ func (m *Members) Token(name string, v interface {
 	if m.name(name) {
 		m.text = AppendString(m.text, v.String())
 	} else if text := m.from.Text(name, tokenBytesMax); v.UnmarshalText([]byte(text)) != nil || v.String() != text {
-		m.Fault("member %s%s: %.40q is not known here", m.from.path, name, text)
+		m.Fault("member %s%s: %.40q is not known here", m.from.path(), name, text)
 	}
 }
 
@@ -121,7 +121,7 @@ func (m *Members) Hex(name string, b []byte) {
 	if m.name(name) {
 		m.text = append(hex.AppendEncode(append(m.text, '"'), b), '"')
 	} else if !DecodeHex(b, m.from.Text(name, hex.EncodedLen(len(b)))) {
-		m.Fault("member %s%s must be %d lower-case hexadecimal digits", m.from.path, name, hex.EncodedLen(len(b)))
+		m.Fault("member %s%s must be %d lower-case hexadecimal digits", m.from.path(), name, hex.EncodedLen(len(b)))
 	}
 }
 
@@ -132,7 +132,7 @@ func (m *Members) Raw(name string, canonical *[]byte) {
 	} else if v, ok := m.from.Any(name); ok {
 		*canonical = v.AppendCanonical(nil)
 	} else {
-		m.Fault("member %s%s is missing", m.from.path, name)
+		m.Fault("member %s%s is missing", m.from.path(), name)
 	}
 }
 
@@ -154,7 +154,7 @@ func (m *Members) Ints(name string, numbers *[]int64, countMax int) {
 	for _, v := range m.from.Array(name, countMax) {
 		n, ok := v.Int64()
 		if !ok {
-			m.Fault("member %s%s must hold whole numbers", m.from.path, name)
+			m.Fault("member %s%s must hold whole numbers", m.from.path(), name)
 		}
 		*numbers = append(*numbers, n)
 	}

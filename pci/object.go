@@ -3,10 +3,24 @@ package pci
 // Object reads the members of a JSON object. Each method reports a fault if its member is missing or has the wrong
 // type. [Object.Done] also reports members that were not read, and returns the first fault.
 type Object struct {
-	path    string
 	members []readMember // a slice is faster than a map for a few members
+	names   uint64       // has the [nameBit] of each member, so that most missing ones need no search
+	root    *ObjectReader
+
+	// These give the path in a message.
+	outer     *Object
+	name      string
+	isElement bool
+}
+
+// usualMembers is enough for most objects.
+const usualMembers = 16
+
+// ObjectReader reads one object after another, and reuses its memory. The zero value is ready to use.
+type ObjectReader struct {
 	errs    *Reject
-	root    *Object
+	objects []Object     // the outermost one and those inside it
+	members []readMember // of all these objects
 }
 
 // readMember is a member with a mark that it was read.
@@ -17,26 +31,65 @@ type readMember struct {
 
 // ReadObject returns an Object that reads v. It reports a fault if v is not an object.
 func ReadObject(v Value) *Object {
-	o := &Object{members: readMembers(v)}
-	o.root = o
+	r := &ObjectReader{members: make([]readMember, 0, usualMembers)}
+	return r.Read(v)
+}
+
+// Read is [ReadObject]. The Objects of an earlier call must no longer be used, but all that was read from them stays
+// valid.
+func (r *ObjectReader) Read(v Value) *Object {
+	clear(r.objects)
+	clear(r.members)
+	*r = ObjectReader{objects: r.objects[:0], members: r.members[:0]}
+
+	o := r.open(v, Object{})
 	if v.Kind() != ObjectKind {
 		o.Fault("expected an object, not %v", v.Kind())
 	}
 	return o
 }
 
-// readMembers reads all members in one pass over the text.
-func readMembers(v Value) []readMember {
-	var room [16]readMember
-	members := room[:0]
-	for c := v.cursor(); c.next(); {
-		members = append(members, readMember{Member: Member{Name: unescape(c.name), Value: c.value()}})
+// open completes o with the members of v, in one pass over the text. If a slice of r grows, earlier objects go on
+// using its old array.
+func (r *ObjectReader) open(v Value, o Object) *Object {
+	first := len(r.members)
+	c := v.cursor()
+	for c.next() {
+		r.members = append(r.members, readMember{Member: Member{Name: c.name, Value: c.value()}})
+		o.names |= nameBit(c.name)
 	}
-	return append(make([]readMember, 0, len(members)), members...)
+	o.members = r.members[first:]
+	o.root = r
+
+	r.objects = append(r.objects, o)
+	return &r.objects[len(r.objects)-1]
+}
+
+// nameBit hashes a name to one of 64 bits.
+func nameBit(name string) uint64 {
+	if name == "" {
+		return 1
+	}
+	return 1 << ((uint(name[0]) + 11*uint(len(name))) % 64)
+}
+
+// path returns what precedes the name of a member in a message, such as "effects[].".
+func (o *Object) path() string {
+	switch {
+	case o.outer == nil:
+		return ""
+	case o.isElement:
+		return o.outer.path() + o.name + "[]."
+	default:
+		return o.outer.path() + o.name + "."
+	}
 }
 
 // find returns the member with a name, or nil.
 func (o *Object) find(name string) *readMember {
+	if o.names&nameBit(name) == 0 {
+		return nil
+	}
 	for i := range o.members {
 		if o.members[i].Name == name {
 			return &o.members[i]
@@ -58,11 +111,11 @@ func (o *Object) Has(name string) bool { return o.find(name) != nil }
 func (o *Object) take(name string, kind Kind) (Value, bool) {
 	v, ok := o.Any(name)
 	if !ok {
-		o.Fault("member %s%s is missing", o.path, name)
+		o.Fault("member %s%s is missing", o.path(), name)
 		return Value{}, false
 	}
 	if v.Kind() != kind {
-		o.Fault("member %s%s has the wrong type: it must be %v, not %v", o.path, name, kind, v.Kind())
+		o.Fault("member %s%s has the wrong type: it must be %v, not %v", o.path(), name, kind, v.Kind())
 		return Value{}, false
 	}
 	return v, true
@@ -76,7 +129,7 @@ func (o *Object) Text(name string, bytesMax int) string {
 	}
 	s := v.String()
 	if len(s) > bytesMax {
-		o.Fault("member %s%s is too long: %d bytes, at most %d", o.path, name, len(s), bytesMax)
+		o.Fault("member %s%s is too long: %d bytes, at most %d", o.path(), name, len(s), bytesMax)
 		return ""
 	}
 	return s
@@ -98,7 +151,7 @@ func (o *Object) Int(name string) int64 {
 	}
 	n, ok := v.Int64()
 	if !ok {
-		o.Fault("member %s%s must be a whole number of at most 64 bits, without point or exponent", o.path, name)
+		o.Fault("member %s%s must be a whole number of at most 64 bits, without point or exponent", o.path(), name)
 	}
 	return n
 }
@@ -119,7 +172,7 @@ func (o *Object) Float(name string) float64 {
 	}
 	f, ok := v.Float64()
 	if !ok {
-		o.Fault("member %s%s must be a finite number", o.path, name)
+		o.Fault("member %s%s must be a finite number", o.path(), name)
 	}
 	return f
 }
@@ -148,7 +201,7 @@ func (o *Object) Array(name string, countMax int) []Value {
 	}
 	e := v.Elems()
 	if len(e) > countMax {
-		o.Fault("member %s%s has too many elements: %d, at most %d", o.path, name, len(e), countMax)
+		o.Fault("member %s%s has too many elements: %d, at most %d", o.path(), name, len(e), countMax)
 		return nil
 	}
 	return e
@@ -160,7 +213,7 @@ func (o *Object) Texts(name string, countMax, bytesMax int) []string {
 	texts := make([]string, 0, len(elems))
 	for i, e := range elems {
 		if e.Kind() != StringKind || len(e.String()) > bytesMax {
-			o.Fault("member %s%s: element %d must be a string of at most %d bytes", o.path, name, i, bytesMax)
+			o.Fault("member %s%s: element %d must be a string of at most %d bytes", o.path(), name, i, bytesMax)
 			return nil
 		}
 		texts = append(texts, e.String())
@@ -171,22 +224,22 @@ func (o *Object) Texts(name string, countMax, bytesMax int) []string {
 // Object reads a member that is an object. The outer object's Done returns its faults too.
 func (o *Object) Object(name string) *Object {
 	v, _ := o.take(name, ObjectKind)
-	return &Object{members: readMembers(v), path: o.path + name + ".", root: o.root}
+	return o.root.open(v, Object{outer: o, name: name})
 }
 
 // Element returns an Object that reads an element of the array with a name.
 func (o *Object) Element(name string, v Value) *Object {
 	if v.Kind() != ObjectKind {
-		o.Fault("member %s%s: every element must be an object", o.path, name)
+		o.Fault("member %s%s: every element must be an object", o.path(), name)
 	}
-	return &Object{members: readMembers(v), path: o.path + name + "[].", root: o.root}
+	return o.root.open(v, Object{outer: o, name: name, isElement: true})
 }
 
 // Done reports members that were not read, and returns the first fault as a [*Reject] with [RejectSchema], or nil.
 func (o *Object) Done() error {
 	for i := range o.members {
 		if m := &o.members[i]; !m.asked {
-			o.Fault("member %s%s is not known here", o.path, shortened(m.Name))
+			o.Fault("member %s%s is not known here", o.path(), shortened(m.Name))
 			break
 		}
 	}

@@ -32,8 +32,7 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// scanner reads strict JSON and writes its canonical form. Text that should already be canonical goes the same way and
-// is then compared, so both ways accept the same texts.
+// scanner reads strict JSON and writes its canonical form.
 type scanner struct {
 	src     []byte
 	pos     int // next byte of src
@@ -43,21 +42,28 @@ type scanner struct {
 	scratch []byte // for sorting members
 }
 
-// canonicalise appends the canonical form of a JSON text to an empty dst. The error is a *Reject.
-func canonicalise(dst, src []byte, lim Limits) ([]byte, Kind, error) {
+// canonicalOf returns the canonical form of a JSON text, which may be the text itself. The error is a *Reject.
+func canonicalOf(text []byte, lim Limits) ([]byte, error) {
+	if isCanonical(text, lim) {
+		return text, nil
+	}
+	return canonicalise(text, lim)
+}
+
+// canonicalise writes the canonical form of a JSON text. The error is a *Reject.
+func canonicalise(src []byte, lim Limits) ([]byte, error) {
 	lim = lim.withDefaults()
 	if len(src) > lim.BytesMax {
-		return nil, 0, Rejectf(RejectSchema, "the document has %d bytes, at most %d are allowed", len(src), lim.BytesMax)
+		return nil, Rejectf(RejectSchema, "the document has %d bytes, at most %d are allowed", len(src), lim.BytesMax)
 	}
-	s := scanner{src: src, dst: dst, lim: lim}
-	kind, err := s.value()
-	if err != nil {
-		return nil, 0, err
+	s := scanner{src: src, dst: make([]byte, 0, len(src)), lim: lim}
+	if err := s.value(); err != nil {
+		return nil, err
 	}
 	if s.space(); s.pos < len(src) {
-		return nil, 0, s.fault("expected the end of the document, not %s", s.shown())
+		return nil, s.fault("expected the end of the document, not %s", s.shown())
 	}
-	return s.dst, kind, nil
+	return s.dst, nil
 }
 
 func (s *scanner) fault(format string, args ...any) error {
@@ -93,31 +99,31 @@ func (s *scanner) peek() byte {
 	return 0
 }
 
-func (s *scanner) value() (kind Kind, err error) {
+func (s *scanner) value() (err error) {
 	s.space()
 	switch c := s.peek(); c {
 	case '{':
-		kind, err = ObjectKind, s.nested(s.object)
+		err = s.nested(s.object)
 	case '[':
-		kind, err = ArrayKind, s.nested(s.array)
+		err = s.nested(s.array)
 	case '"':
-		kind, err = StringKind, s.text()
+		err = s.text()
 	case 't':
-		kind, err = BoolKind, s.literal("true")
+		err = s.literal("true")
 	case 'f':
-		kind, err = BoolKind, s.literal("false")
+		err = s.literal("false")
 	case 'n':
-		kind, err = NullKind, s.literal("null")
+		err = s.literal("null")
 	default:
 		if c != '-' && (c < '0' || c > '9') {
-			return 0, s.fault("expected a JSON value, not %s", s.shown())
+			return s.fault("expected a JSON value, not %s", s.shown())
 		}
-		kind, err = NumberKind, s.number()
+		err = s.number()
 	}
 	if err == nil && len(s.dst) > s.lim.BytesMax {
 		err = s.fault("the canonical form has more than %d bytes up to here, which is the limit", s.lim.BytesMax)
 	}
-	return kind, err
+	return err
 }
 
 func (s *scanner) nested(read func() error) error {
@@ -148,7 +154,7 @@ func (s *scanner) array() error {
 		return nil
 	}
 	for {
-		if _, err := s.value(); err != nil {
+		if err := s.value(); err != nil {
 			return err
 		}
 		s.space()
@@ -224,7 +230,7 @@ func (s *scanner) member() (member, error) {
 	}
 	s.pos++
 	s.dst = append(s.dst, ':')
-	_, err := s.value()
+	err := s.value()
 	m.end = len(s.dst)
 	return m, err
 }

@@ -155,13 +155,15 @@ func (r *reader) score(name string) float64 {
 	return f
 }
 
-// newEnvelope checks text in canonical form against the schema.
-func newEnvelope(canonical []byte, kind Kind) (*Envelope, error) {
-	if kind != ObjectKind {
+// newEnvelope checks text in canonical form against the schema. It computes the digest, unless the caller has it.
+func newEnvelope(canonical []byte, digest *[32]byte) (*Envelope, error) {
+	r := reader{canonical: string(canonical)}
+	if kind := r.kind(); kind != ObjectKind {
 		return nil, Rejectf(RejectSchema, "an envelope must be an object, not %v", kind)
 	}
+	r.enter("")
+
 	e := &Envelope{canonical: canonical}
-	r := reader{canonical: string(canonical), pos: 1}
 	e.EnvelopeID = r.text("envelope_id")
 	if r.err == nil && (len(e.EnvelopeID) != 36 || uuid.Validate(e.EnvelopeID) != nil) {
 		r.fault("envelope_id must be a UUID in its form of 36 characters, not %s", quote(e.EnvelopeID))
@@ -185,7 +187,12 @@ func newEnvelope(canonical []byte, kind Kind) (*Envelope, error) {
 		return nil, Rejectf(RejectSchema, "timestamp must be RFC 3339 with Z and at most 6 decimals, such as 2026-03-02T12:00:00.000001Z, not %s", quote(e.Timestamp))
 	}
 	e.micros = micros
-	e.digest = digestOf(canonical[:before], canonical[after:])
+
+	if digest != nil {
+		e.digest = *digest
+	} else {
+		e.digest = digestOf(canonical[:before], canonical[after:])
+	}
 	return e, nil
 }
 

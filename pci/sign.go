@@ -10,9 +10,6 @@ import (
 	"github.com/google/uuid"
 )
 
-// timestampForm has up to six decimals, without trailing zeros.
-const timestampForm = "2006-01-02T15:04:05.999999Z07:00"
-
 // Draft is an envelope before it is signed. AgentType, AgentID, Action and Data are required. Regions also need PolicyHash.
 type Draft struct {
 	EnvelopeID string    // a UUID; empty means a random one
@@ -70,17 +67,20 @@ func Sign(d Draft, key Signer) (*Envelope, error) {
 	if err != nil {
 		return nil, err // already says which signer failed
 	}
-	e, err := new(Decoder).Canonical(assemble(before, signature, after))
+
+	canonical := assemble(before, signature, after)
+	if err := checkCanonical(canonical); err != nil { // it may be too long or too deep
+		return nil, fmt.Errorf("the draft is not a valid envelope: %w", err)
+	}
+	e, err := newEnvelope(canonical, &digest)
 	if err != nil {
 		return nil, fmt.Errorf("the draft is not a valid envelope: %w", err)
 	}
 	return e, nil
 }
 
-// assemble puts the member signature between the two parts of a canonical form.
-func assemble(before []byte, signature [64]byte, after []byte) []byte {
-	const signatureBytesMax = 512 // of the whole member
-	text := append(make([]byte, 0, len(before)+signatureBytesMax+len(after)), before...)
+// assemble appends the member signature and the second part of a canonical form to the first part.
+func assemble(text []byte, signature [64]byte, after []byte) []byte {
 	text = append(text, `,"signature":{"algorithm":"`+SignatureAlgorithm+`","signed_fields":`+signedFields+`,"value":"`...)
 	text = hex.AppendEncode(text, signature[:])
 	text = append(text, `"}`...)
@@ -103,7 +103,9 @@ func (d Draft) canonical(publicKey [32]byte) (before, after []byte) {
 	b = AppendString(append(b, `,"agent_type":`...), d.AgentType)
 	b = hex.AppendEncode(append(b, `,"public_key":"`...), publicKey[:])
 	b = append(b, `"}`...)
-	after = AppendString([]byte(`,"timestamp":`), d.Timestamp.UTC().Format(timestampForm))
-	after = append(after, `,"version":"`+Version+`"}`...)
+
+	after = append(make([]byte, 0, 64), `,"timestamp":"`...)
+	after = d.Timestamp.UTC().Truncate(time.Microsecond).AppendFormat(after, time.RFC3339Nano)
+	after = append(after, `","version":"`+Version+`"}`...)
 	return b, after
 }

@@ -25,15 +25,9 @@ func plain(c byte) bool { return c >= 0x20 && c <= 0x7e && c != '"' && c != '\\'
 // plainLen returns the number of bytes at the start of b that need no escape. It checks eight at a time, because most
 // text of an envelope is plain.
 func plainLen(b []byte) int {
-	const ones, tops = 0x0101010101010101, 0x8080808080808080
 	n := 0
-	for ; len(b)-n >= 8; n += 8 {
-		w := binary.LittleEndian.Uint64(b[n:])
-		quotes, slashes, deletes := w^'"'*ones, w^'\\'*ones, w^0x7f*ones
-		// (x-ones)&^x sets the top bit of each byte that is 0 in x. (w-0x20*ones)&^w sets it for each byte below 0x20 in w. A
-		// borrow can also set the top bits of later bytes, but not of earlier ones, and only the first one counts.
-		special := (quotes-ones)&^quotes | (slashes-ones)&^slashes | (deletes-ones)&^deletes | (w-0x20*ones)&^w | w
-		if special &= tops; special != 0 {
+	for ; n+8 <= len(b); n += 8 {
+		if special := specialBytes(binary.LittleEndian.Uint64(b[n : n+8])); special != 0 {
 			return n + bits.TrailingZeros64(special)/8
 		}
 	}
@@ -43,11 +37,29 @@ func plainLen(b []byte) int {
 	return n
 }
 
+// specialBytes returns 0 if the eight bytes of a word are all [plain]. Otherwise the lowest bit of the result is in the
+// first byte that is not.
+func specialBytes(word uint64) uint64 {
+	const ones, tops = 0x0101010101010101, 0x8080808080808080
+
+	// Each line sets the top bit of some special bytes. A plain byte never borrows or carries, so a wrong bit can only
+	// follow a right one.
+	quotes := (word ^ '"'*ones) - ones
+	slashes := (word ^ '\\'*ones) - ones
+	controls := word - 0x20*ones // and 0xff
+	high := word + ones          // 0x7f to 0xfe
+
+	return (quotes | slashes | controls | high) & tops
+}
+
 // AppendString appends s as a canonical JSON string. It replaces invalid UTF-8 by U+FFFD.
 func AppendString(dst []byte, s string) []byte {
 	dst = append(dst, '"')
 	for i := 0; i < len(s); {
 		start := i
+		for len(s)-i >= 8 && specialBytes(binary.LittleEndian.Uint64([]byte(s[i:i+8]))) == 0 {
+			i += 8
+		}
 		for i < len(s) && plain(s[i]) {
 			i++
 		}
@@ -90,6 +102,13 @@ func AppendFloat(dst []byte, f float64) []byte {
 	if math.IsNaN(f) || math.IsInf(f, 0) {
 		return append(dst, "null"...)
 	}
+	if n, ok := hundredths(f); ok {
+		dst = append(dst, hexDigits[n/100], '.', hexDigits[n/10%10])
+		if n%10 != 0 {
+			dst = append(dst, hexDigits[n%10])
+		}
+		return dst
+	}
 	if a := math.Abs(f); a != 0 && (a < 1e-4 || a >= 1e16) {
 		return strconv.AppendFloat(dst, f, 'e', -1, 64)
 	}
@@ -99,6 +118,16 @@ func AppendFloat(dst []byte, f float64) []byte {
 		dst = append(dst, ".0"...)
 	}
 	return dst
+}
+
+// hundredths returns n if f is the float64 nearest to n/100, from 0 to 1. Most scores are such numbers, and their
+// shortest decimal needs no search.
+func hundredths(f float64) (n int, ok bool) {
+	if math.Signbit(f) || math.IsNaN(f) || f > 1 {
+		return 0, false
+	}
+	n = int(float64(f*100) + 0.5) //detlint:allow f is from 0 to 1
+	return n, float64(n)/100 == f
 }
 
 // nextRune decodes the first character of the inside of a canonical string, in which all escapes are complete.
@@ -141,6 +170,9 @@ func compareInner(a, b []byte) int {
 	n := 0
 	for n < len(a) && n < len(b) && a[n] == b[n] && a[n] != '\\' {
 		n++
+	}
+	if n < len(a) && n < len(b) && a[n] != '\\' && b[n] != '\\' {
+		return cmp.Compare(a[n], b[n])
 	}
 	for a, b = a[n:], b[n:]; len(a) > 0 && len(b) > 0; {
 		ra, na := nextRune(a)

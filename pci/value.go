@@ -45,19 +45,11 @@ type Member struct {
 // float64, further text after the value, and text over the limits. The error is a [*Reject] with [RejectSchema] that
 // names the byte.
 func Parse(text []byte, lim Limits) (Value, error) {
-	canonical, kind, err := canonicalise(make([]byte, 0, len(text)), text, lim)
+	canonical, err := canonicalOf(text, lim)
 	if err != nil {
 		return Value{}, err
 	}
-	return newValue(kind, string(canonical)), nil
-}
-
-// newValue returns a value with canonical text. null is always the zero Value, so that == works.
-func newValue(kind Kind, text string) Value {
-	if kind == NullKind {
-		return Value{}
-	}
-	return Value{kind: kind, text: text}
+	return valueAt(string(canonical)), nil
 }
 
 // Kind returns the type of the value.
@@ -121,10 +113,12 @@ func (v Value) Elems() []Value {
 }
 
 // Members returns the members of an object, sorted by the code points of their names, and nil for other values.
-func (v Value) Members() []Member {
-	var members []Member
+func (v Value) Members() []Member { return v.AppendMembers(nil) }
+
+// AppendMembers appends the result of [Value.Members].
+func (v Value) AppendMembers(members []Member) []Member {
 	for c := v.cursor(); c.next(); {
-		members = append(members, Member{Name: unescape(c.name), Value: c.value()})
+		members = append(members, Member{Name: c.name, Value: c.value()})
 	}
 	return members
 }
@@ -132,8 +126,11 @@ func (v Value) Members() []Member {
 // Get returns the member of an object with a name. ok is false if there is none, or if the value is not an object.
 func (v Value) Get(name string) (member Value, ok bool) {
 	for c := v.cursor(); c.next(); {
-		if unescape(c.name) == name {
+		if c.name == name {
 			return c.value(), true
+		}
+		if c.name > name { // members are sorted
+			break
 		}
 	}
 	return Value{}, false
@@ -148,11 +145,14 @@ func (v Value) At(path ...string) Value {
 }
 
 // AppendCanonical appends the canonical form.
-func (v Value) AppendCanonical(dst []byte) []byte {
+func (v Value) AppendCanonical(dst []byte) []byte { return append(dst, v.Canonical()...) }
+
+// Canonical returns the canonical form.
+func (v Value) Canonical() string {
 	if v.kind == NullKind {
-		return append(dst, "null"...)
+		return "null"
 	}
-	return append(dst, v.text...)
+	return v.text
 }
 
 // Contains reports whether part occurs in the canonical form.
@@ -173,9 +173,10 @@ func (v *Value) UnmarshalJSON(text []byte) error {
 
 // cursor iterates over the members of an object in canonical text.
 type cursor struct {
-	text string
-	pos  int    // of the next name, or of the closing brace
-	name string // the inside of the current name, still escaped
+	text       string
+	pos        int    // of the next name, or of the closing brace
+	name       string // of the current member
+	hasEscapes bool   // anywhere in the text
 
 	// The current member is text[start:to], its value text[from:to].
 	start, from, to int
@@ -186,15 +187,18 @@ func (v Value) cursor() cursor {
 	if v.kind != ObjectKind {
 		return cursor{text: "{}", pos: 1}
 	}
-	return cursor{text: v.text, pos: 1}
+	return cursor{text: v.text, pos: 1, hasEscapes: strings.IndexByte(v.text, '\\') >= 0}
 }
 
 func (c *cursor) next() bool {
 	if c.text[c.pos] == '}' {
 		return false
 	}
-	nameEnd := skip(c.text, c.pos)
+	nameEnd := skipString(c.text, c.pos)
 	c.name = c.text[c.pos+1 : nameEnd-1]
+	if c.hasEscapes {
+		c.name = unescape(c.name)
+	}
 	c.start, c.from = c.pos, nameEnd+1
 	c.to = skip(c.text, c.from)
 	c.pos = c.to
@@ -206,7 +210,7 @@ func (c *cursor) next() bool {
 
 func (c *cursor) value() Value { return valueAt(c.text[c.from:c.to]) }
 
-// valueAt returns the value with the given canonical text.
+// valueAt returns the value with the given canonical text. null is always the zero Value, so that == works.
 func valueAt(text string) Value {
 	switch text[0] {
 	case '{':

@@ -60,7 +60,7 @@ func (in *frameReader) next() *arrival {
 	return a
 }
 
-// OpenEntries parses entries with [fsm.ParseEntry], up to the first invalid one. With verify, it also verifies the signatures of their
+// OpenEntries parses entries with [fsm.ParseToExecute], up to the first invalid one. With verify, it also verifies the signatures of their
 // envelopes. It returns how many entries are good, and what is wrong with the next one. Neither arguments nor results may be changed.
 type OpenEntries func(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error)
 
@@ -68,7 +68,7 @@ type OpenEntries func(entries [][]byte, verify bool) (parsed []*fsm.Entry, good 
 func ParseEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error) {
 	parsed = make([]*fsm.Entry, 0, len(entries))
 	for _, b := range entries {
-		e, err := fsm.ParseEntry(b)
+		e, err := fsm.ParseToExecute(b)
 		if err != nil {
 			flaw = err
 			break

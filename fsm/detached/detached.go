@@ -43,18 +43,22 @@ func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	if v.Kind() != pci.ObjectKind {
 		return d, false
 	}
-	sum, _ := v.Get("sha256")
-	if sum.Kind() != pci.StringKind || !pci.DecodeHex(d.SHA256[:], sum.String()) {
+
+	members := v.AppendMembers(make([]pci.Member, 0, 3))
+	if len(members) != 3 {
 		return Digest{}, false
 	}
-	length, _ := v.Get("length")
-	entropy, _ := v.Get("entropy")
-	if length.Kind() != pci.NumberKind || entropy.Kind() != pci.NumberKind || len(v.Members()) != 3 {
+	entropy, length, sum := members[0], members[1], members[2]
+	if entropy.Name != "entropy" || length.Name != "length" || sum.Name != "sha256" {
 		return Digest{}, false
 	}
+	if !pci.DecodeHex(d.SHA256[:], sum.Value.String()) {
+		return Digest{}, false
+	}
+
 	var whole, finite bool
-	d.Length, whole = length.Int64()
-	d.Entropy, finite = entropy.Float64()
+	d.Length, whole = length.Value.Int64()
+	d.Entropy, finite = entropy.Value.Float64()
 	if !whole || !finite || d.Length < 1 || d.Length > TextBytesMax || !(d.Entropy >= 0 && d.Entropy <= 1) {
 		return Digest{}, false
 	}

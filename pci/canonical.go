@@ -1,0 +1,137 @@
+package pci
+
+import (
+	"bytes"
+	"strings"
+)
+
+// Nearly all text that a node reads is canonical already. This file recognizes such text without writing anything.
+// Any other text goes to the [scanner], which converts it or explains its fault. FuzzCanonicalAgrees checks that a text
+// is recognized exactly if the scanner leaves it unchanged.
+
+// notCanonical is returned instead of a position.
+const notCanonical = -1
+
+// isCanonical reports whether a text is one JSON value in canonical form, within the limits.
+func isCanonical(text []byte, lim Limits) bool {
+	lim = lim.withDefaults()
+	return len(text) <= lim.BytesMax && valueEnd(text, 0, lim.DepthMax) == len(text)
+}
+
+// valueEnd returns the position after the canonical value that begins at start, or [notCanonical].
+// The other functions of this file do the same for one kind of value.
+func valueEnd(text []byte, start, depthLeft int) int {
+	switch byteAt(text, start) {
+	case '"':
+		return stringEnd(text, start)
+	case '{':
+		return objectEnd(text, start, depthLeft)
+	case '[':
+		return arrayEnd(text, start, depthLeft)
+	case 't':
+		return literalEnd(text, start, "true")
+	case 'f':
+		return literalEnd(text, start, "false")
+	case 'n':
+		return literalEnd(text, start, "null")
+	}
+
+	end := start + numberLen(text[start:])
+	if end == start || !finite(text[start:end]) {
+		return notCanonical
+	}
+	return end
+}
+
+// byteAt returns 0 for a position outside the text, such as [notCanonical]. Canonical text has no byte 0.
+func byteAt(text []byte, pos int) byte {
+	if pos < 0 || pos >= len(text) {
+		return 0
+	}
+	return text[pos]
+}
+
+func literalEnd(text []byte, start int, word string) int {
+	if !bytes.HasPrefix(text[start:], []byte(word)) {
+		return notCanonical
+	}
+	return start + len(word)
+}
+
+func arrayEnd(text []byte, start, depthLeft int) int {
+	if depthLeft == 0 {
+		return notCanonical
+	}
+	if byteAt(text, start+1) == ']' {
+		return start + len("[]")
+	}
+
+	pos := valueEnd(text, start+1, depthLeft-1)
+	for byteAt(text, pos) == ',' {
+		pos = valueEnd(text, pos+1, depthLeft-1)
+	}
+
+	if byteAt(text, pos) != ']' {
+		return notCanonical
+	}
+	return pos + 1
+}
+
+func objectEnd(text []byte, start, depthLeft int) int {
+	if depthLeft == 0 {
+		return notCanonical
+	}
+	if byteAt(text, start+1) == '}' {
+		return start + len("{}")
+	}
+
+	var previous []byte // nil only before the first name
+	for pos := start + 1; byteAt(text, pos) == '"'; pos++ {
+		colon := stringEnd(text, pos)
+		if byteAt(text, colon) != ':' {
+			return notCanonical
+		}
+
+		name := text[pos+1 : colon-1]
+		if previous != nil && compareInner(previous, name) >= 0 {
+			return notCanonical
+		}
+		previous = name
+
+		pos = valueEnd(text, colon+1, depthLeft-1)
+		if byteAt(text, pos) == '}' {
+			return pos + 1
+		}
+		if byteAt(text, pos) != ',' {
+			return notCanonical
+		}
+	}
+	return notCanonical
+}
+
+func stringEnd(text []byte, start int) int {
+	for pos := start + 1; pos != notCanonical; pos = escapeEnd(text, pos) {
+		pos += plainLen(text[pos:])
+		if byteAt(text, pos) == '"' {
+			return pos + 1
+		}
+	}
+	return notCanonical
+}
+
+func escapeEnd(text []byte, start int) int {
+	if byteAt(text, start) != '\\' {
+		return notCanonical
+	}
+	if strings.IndexByte(escapes, byteAt(text, start+1)) >= 0 {
+		return start + len(`\n`)
+	}
+
+	// A character can be escaped in several ways, and only the one that we would write is canonical.
+	var room [len(`\ud83d\ude00`)]byte
+	char, size := unicodeEscape(text[start:])
+	if char < 0 || !bytes.Equal(appendEscaped(room[:0], char), text[start:start+size]) {
+		return notCanonical
+	}
+	return start + size
+}
