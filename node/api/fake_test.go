@@ -300,7 +300,8 @@ func getJSON[T any](t *testing.T, s *server, target string) (answer T) {
 // newServer makes a server over the backend; cfg needs no registry.
 func newServer(t testing.TB, f *fake, cfg api.Config) (*server, *prometheus.Registry) {
 	t.Helper()
-	cfg.Registry = prometheus.NewRegistry()
+	registry := prometheus.NewRegistry()
+	cfg.Registry = registry
 	if f.t = t; f.ledgers == nil {
 		f.ledgers = map[[2]int64]*testregion.Region{}
 	}
@@ -311,7 +312,7 @@ func newServer(t testing.TB, f *fake, cfg api.Config) (*server, *prometheus.Regi
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &server{s, t}, cfg.Registry
+	return &server{s, t}, registry
 }
 
 // call sends one request without a network. headers alternate names and values.
