@@ -13,6 +13,7 @@ import (
 	"encoding/hex"
 	"math"
 	"slices"
+	"strconv"
 	"unicode/utf8"
 
 	"github.com/bizra/bizra/fsm/budget"
@@ -67,6 +68,10 @@ func ParseDigest(v pci.Value) (d Digest, ok bool) {
 
 // In returns the digests in a payload.data, at any depth.
 func In(data pci.Value) []Digest {
+	if !data.Contains(`sha256"`) { // searching is much cheaper than visiting every member
+		return nil
+	}
+
 	if d, ok := ParseDigest(data); ok {
 		return []Digest{d}
 	}
@@ -95,11 +100,16 @@ func (d Digest) Members() map[string]any {
 	return map[string]any{"sha256": hex.EncodeToString(d.SHA256[:]), "length": d.Length, "entropy": d.Entropy}
 }
 
-// MarshalJSON returns the same object in canonical form.
-func (d Digest) MarshalJSON() ([]byte, error) {
-	v, err := pci.FromGo(d.Members())
-	return v.AppendCanonical(nil), err
+// AppendCanonical appends the same object in canonical form.
+func (d Digest) AppendCanonical(b []byte) []byte {
+	b = pci.AppendFloat(append(b, `{"entropy":`...), d.Entropy)
+	b = strconv.AppendInt(append(b, `,"length":`...), d.Length, 10)
+	b = hex.AppendEncode(append(b, `,"sha256":"`...), d.SHA256[:])
+	return append(b, `"}`...)
 }
+
+// MarshalJSON returns the canonical form.
+func (d Digest) MarshalJSON() ([]byte, error) { return d.AppendCanonical(nil), nil }
 
 // Text is a text with the salt of its digest.
 type Text struct {
@@ -109,7 +119,10 @@ type Text struct {
 
 // Sum returns the SHA-256 of the salt and the text after it.
 func (t *Text) Sum() [sha256.Size]byte {
-	return sha256.Sum256(append(t.Salt[:], t.Text...))
+	salted := make([]byte, 0, 512) // most texts fit on the stack
+	salted = append(salted, t.Salt[:]...)
+	salted = append(salted, t.Text...)
+	return sha256.Sum256(salted)
 }
 
 // Digest returns the digest of the text. The error is a [*pci.Reject] for a text that is empty or too long.

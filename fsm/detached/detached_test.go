@@ -164,3 +164,53 @@ func TestDocument(t *testing.T) {
 		t.Errorf("the submission is %s", got)
 	}
 }
+
+// FuzzOpen compares the shortcuts of Open and Envelope with parsing the whole submission first.
+func FuzzOpen(f *testing.F) {
+	sign := func(text detached.Text) string {
+		data := parse(f, `{"reason":`+digest(f, text)+`,"texts":[]}`)
+		draft := pci.Draft{AgentType: pci.AgentPAT, AgentID: "a", Action: "session.open", Data: data}
+		e, err := pci.Sign(draft, pci.NewKeyFromSeed([32]byte{1}))
+		if err != nil {
+			f.Fatal(err)
+		}
+		return string(detached.Join(e.Canonical(), []detached.Text{text}))
+	}
+
+	joined := sign(salted(1, `a,"texts":[]`))
+	f.Add(joined)
+	for _, end := range []string{``, `}}`, `,"texts":[]}`, `,"proof":{}}`, `,"x":{"a":1,"texts":[]}}`} {
+		f.Add(strings.TrimSuffix(joined, "}") + end)
+	}
+	f.Add(joined[:strings.LastIndex(joined, `,"texts":`)] + "}")
+	f.Add(strings.Replace(joined, `:`, `:{},"proof":`, 1))
+	f.Add(joined + strings.Repeat(" ", detached.SubmissionBytesMax-len(joined)))
+	f.Add(joined + strings.Repeat(" ", detached.SubmissionBytesMax-len(joined)+1))
+
+	f.Fuzz(func(t *testing.T, submission string) {
+		var want *pci.Envelope
+		envelope, wantTexts, wantErr := detached.Split([]byte(submission))
+		if wantErr == nil {
+			want, wantErr = pci.Decode(envelope)
+		}
+		if wantErr == nil {
+			wantErr = detached.Check(want.Payload.Data, wantTexts)
+		}
+
+		got, texts, err := detached.Open([]byte(submission))
+		if fmt.Sprint(err) != fmt.Sprint(wantErr) {
+			t.Fatalf("got the error %v, want %v", err, wantErr)
+		}
+		if err != nil {
+			return
+		}
+
+		only, err := detached.Envelope([]byte(submission), pci.Decode)
+		if err != nil || only.Digest() != want.Digest() || got.Digest() != want.Digest() {
+			t.Fatalf("got %v and %v (%v), want %v", got, only, err, want)
+		}
+		if !slices.Equal(texts, wantTexts) {
+			t.Fatalf("got the texts %v, want %v", texts, wantTexts)
+		}
+	})
+}

@@ -13,13 +13,48 @@ import (
 //
 // Nodes that only pass it on do not look inside.
 
+// What [Join] writes before and after the envelope.
+const (
+	beforeEnvelope = `{"proof":`
+	afterEnvelope  = `,"texts":`
+)
+
+// cutBytesMax is the longest submission that is within [SubmissionBytesMax] even if its canonical form escapes every
+// byte. Its parts can be decoded without measuring the whole.
+const cutBytesMax = SubmissionBytesMax / len(`\u0000`)
+
 // Join returns the submission of an envelope in canonical form and the texts beside it.
 func Join(envelope []byte, texts []Text) []byte {
 	if len(texts) == 0 {
 		return envelope
 	}
-	b := append([]byte(`{"proof":`), envelope...)
-	return append(AppendTexts(append(b, `,"texts":`...), texts), '}')
+
+	const aroundTextBytes = 128 // its salt, the names and some escapes
+	size := len(envelope)
+	for i := range texts {
+		size += len(texts[i].Text) + aroundTextBytes
+	}
+
+	b := append(make([]byte, 0, size), beforeEnvelope...)
+	b = append(b, envelope...)
+	b = append(b, afterEnvelope...)
+	b = AppendTexts(b, texts)
+	return append(b, '}')
+}
+
+// cut undoes [Join] without parsing. It only guesses where the envelope ends. The guess is right if that part decodes,
+// because no JSON object is the beginning of another one. rest begins with the name of the member texts.
+func cut(submission []byte) (envelope, rest []byte, ok bool) {
+	inside, joined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
+	if !joined || len(submission) > cutBytesMax {
+		return nil, nil, false
+	}
+
+	end := bytes.LastIndex(inside, []byte(afterEnvelope))
+	if end < 0 {
+		return nil, nil, false
+	}
+	return inside[:end], inside[end+len(","):], true
 }
 
 // AppendTexts appends texts as an array in canonical JSON.
@@ -29,8 +64,8 @@ func AppendTexts(b []byte, texts []Text) []byte {
 		if i > 0 {
 			b = append(b, ',')
 		}
-		b = pci.AppendString(append(b, `{"salt":`...), hex.EncodeToString(texts[i].Salt[:]))
-		b = append(pci.AppendString(append(b, `,"text":`...), texts[i].Text), '}')
+		b = hex.AppendEncode(append(b, `{"salt":"`...), texts[i].Salt[:])
+		b = append(pci.AppendString(append(b, `","text":`...), texts[i].Text), '}')
 	}
 	return append(b, ']')
 }
@@ -85,11 +120,7 @@ func trimSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 // Open reads a submission: the envelope as [pci.Decode] does, and the texts beside it, which must fit its digests. It does not verify the
 // signature. The error is a [*pci.Reject].
 func Open(submission []byte) (*pci.Envelope, []Text, error) {
-	envelope, texts, err := Split(submission)
-	if err != nil {
-		return nil, nil, err
-	}
-	e, err := pci.Decode(envelope)
+	e, texts, err := decodeParts(submission)
 	if err == nil {
 		err = Check(e.Payload.Data, texts)
 	}
@@ -97,6 +128,44 @@ func Open(submission []byte) (*pci.Envelope, []Text, error) {
 		return nil, nil, err
 	}
 	return e, texts, nil
+}
+
+// decodeParts returns the result of [Split] and [pci.Decode]. It parses what [Join] wrote only once.
+func decodeParts(submission []byte) (*pci.Envelope, []Text, error) {
+	envelope, rest, ok := cut(submission)
+	if ok {
+		e, envelopeErr := pci.Decode(envelope)
+		texts, textsErr := ParseTexts(append([]byte{'{'}, rest...))
+		if envelopeErr == nil && textsErr == nil {
+			return e, texts, nil
+		}
+	}
+
+	envelope, texts, err := Split(submission)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	e, err := pci.Decode(envelope)
+	return e, texts, err
+}
+
+// Envelope reads only the envelope of a submission, with [pci.Decode] or [pci.Inspect]. It may miss a fault in the
+// texts. If [Open] accepts the submission, it returns the same envelope.
+func Envelope(submission []byte, decode func([]byte) (*pci.Envelope, error)) (*pci.Envelope, error) {
+	envelope, _, ok := cut(submission)
+	if ok {
+		e, err := decode(envelope)
+		if err == nil {
+			return e, nil
+		}
+	}
+
+	envelope, _, err := Split(submission)
+	if err != nil {
+		return nil, err
+	}
+	return decode(envelope)
 }
 
 // ParseTexts reads {"texts": […]}.

@@ -71,11 +71,7 @@ func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request,
 	if s.cfg.Access == nil && bearerToken(r) == "" && peerKey(r) == nil { // nothing to check, and nothing to pass on
 		return r, nil
 	}
-	envelope, _, err := detached.Split(submission)
-	if err != nil {
-		return r, err
-	}
-	e, err := pci.Decode(envelope)
+	e, err := detached.Envelope(submission, pci.Decode)
 	if err != nil {
 		return r, err
 	}

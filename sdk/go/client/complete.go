@@ -37,7 +37,12 @@ type Sender struct {
 }
 
 // ID returns the sender's agent_id.
-func (s Sender) ID() string { return cmp.Or(s.AgentID, fmt.Sprintf("agent-%.8x", s.Key.Public())) }
+func (s Sender) ID() string {
+	if s.AgentID != "" {
+		return s.AgentID
+	}
+	return fmt.Sprintf("agent-%.8x", s.Key.Public())
+}
 
 // Operator returns the sender for an operator's key. A region accepts only one agent_id for such a key.
 func Operator(key pci.Signer) Sender {
@@ -139,7 +144,7 @@ func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 	if p.Action == "session.open" && (p.StateHash == nil || *p.StateHash == "") {
 		d.StateHash = c.Document
 	}
-	if _, has := p.Data.Get("region"); !has && !p.Builds() && c.Region != "" {
+	if !p.Builds() && c.Region != "" && !p.has("region") {
 		if d.Data, err = withMember(p.Data, "region", c.Region); err != nil {
 			return nil, fmt.Errorf("complete a payload: %w", err)
 		}
@@ -149,6 +154,11 @@ func Complete(p *Payload, s Sender, c Context) (*Proof, error) {
 		return nil, err
 	}
 	return &Proof{env, texts}, nil
+}
+
+func (p *Payload) has(member string) bool {
+	_, has := p.Data.Get(member)
+	return has
 }
 
 // withMember adds a member to an object that does not have it.
@@ -232,8 +242,7 @@ var ErrNoEffects = errors.New("the step has a command in data.input, but no effe
 // for an input with the member command or cmd is [ErrNoEffects]. Any other step gets the effect [effect.UnknownTool],
 // unless its type is read, write, delete or send.
 func (p *Payload) WithEffects(s Sender, c Context) (*Payload, error) {
-	_, declared := p.Data.Get("effects")
-	if p.Action != "session.transition" || p.Data.At("to").String() != "computing" || declared {
+	if p.Action != "session.transition" || p.has("effects") || p.Data.At("to").String() != "computing" {
 		return p, nil
 	}
 

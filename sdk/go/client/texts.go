@@ -63,8 +63,8 @@ func freeTexts(action string) []string {
 // or like "meta.notes" if it is inside another one. For data.input and every member that is not a string, the text is its canonical JSON.
 // Members that are missing or empty, or have digests already, stay unchanged.
 func (p *Payload) Detach(members ...string) (*Payload, []detached.Text, error) {
-	d := detacher{members: members}
-	data, err := d.object(p.Data, "")
+	d := detacher{data: make([]byte, 0, dataUsualBytes)}
+	err := d.object(p.Data, "", members)
 	if err != nil {
 		return nil, nil, fmt.Errorf("digest the texts of a payload: %w", err)
 	}
@@ -72,53 +72,82 @@ func (p *Payload) Detach(members ...string) (*Payload, []detached.Text, error) {
 		return p, nil, nil
 	}
 	changed := *p
-	if changed.Data, err = pci.FromGo(data); err != nil {
+	changed.Data, err = pci.Parse(d.data, pci.Limits{})
+	if err != nil {
 		return nil, nil, fmt.Errorf("digest the texts of a payload: %w", err)
 	}
 	return &changed, d.texts, nil
 }
 
+const dataUsualBytes = 1536
+
+// detacher copies payload.data, with digests instead of the texts.
 type detacher struct {
-	members []string
-	texts   []detached.Text
+	data  []byte // the copy so far, in canonical form
+	texts []detached.Text
 }
 
-// object returns the members of an object, with digests instead of the texts.
-func (d *detacher) object(v pci.Value, path string) (map[string]any, error) {
-	members := map[string]any{}
-	for _, m := range v.Members() {
-		members[m.Name] = m.Value
-		name := path + m.Name
-		inside := func(member string) bool { return strings.HasPrefix(member, name+".") }
+// object copies the object at a path. The names of the members to detach are relative to it.
+func (d *detacher) object(v pci.Value, path string, names []string) error {
+	d.data = append(d.data, '{')
+	for i, m := range v.Members() {
+		if i > 0 {
+			d.data = append(d.data, ',')
+		}
+		d.data = pci.AppendString(d.data, m.Name)
+		d.data = append(d.data, ':')
+
 		var err error
+		inner := namesInside(m, names)
 		switch {
-		case slices.Contains(d.members, name):
-			members[m.Name], err = d.digest(name, m.Value)
-		case m.Value.Kind() == pci.ObjectKind && slices.ContainsFunc(d.members, inside):
-			members[m.Name], err = d.object(m.Value, name+".")
+		case slices.Contains(names, m.Name):
+			err = d.digest(path+m.Name, m.Value)
+		case len(inner) > 0:
+			err = d.object(m.Value, path+m.Name+".", inner)
+		default:
+			d.data = m.Value.AppendCanonical(d.data)
 		}
 		if err != nil {
-			return nil, err
+			return err
 		}
 	}
-	return members, nil
+
+	d.data = append(d.data, '}')
+	return nil
 }
 
-func (d *detacher) digest(name string, v pci.Value) (any, error) {
+// namesInside returns the names that lead into a member, relative to it.
+func namesInside(m pci.Member, names []string) (inner []string) {
+	if m.Value.Kind() != pci.ObjectKind {
+		return nil
+	}
+
+	prefix := m.Name + "."
+	for _, name := range names {
+		if strings.HasPrefix(name, prefix) {
+			inner = append(inner, name[len(prefix):])
+		}
+	}
+	return inner
+}
+
+func (d *detacher) digest(name string, v pci.Value) error {
 	t := detached.Text{Text: v.String()}
 	if v.Kind() != pci.StringKind || name == "input" {
 		t.Text = string(v.AppendCanonical(nil))
 	}
 	if t.Text == "" || v.Kind() == pci.NullKind || len(detached.In(v)) > 0 {
-		return v, nil
+		d.data = v.AppendCanonical(d.data)
+		return nil
 	}
 	_, _ = rand.Read(t.Salt[:]) // it never fails
 	digest, err := t.Digest()
 	if err != nil {
-		return nil, fmt.Errorf("data.%s: %w", name, err)
+		return fmt.Errorf("data.%s: %w", name, err)
 	}
 	d.texts = append(d.texts, t)
-	return digest.Members(), nil
+	d.data = digest.AppendCanonical(d.data)
+	return nil
 }
 
 // EntryTexts returns texts beside the ledger, beginning with those of one entry. It needs the same token as [Client.Texts].
