@@ -45,7 +45,7 @@ func (q *Queue) propose() {
 
 // mayPropose reports whether the verified proofs should go into a Raft entry now. The caller must hold mu.
 func (q *Queue) mayPropose() bool {
-	return len(q.verified) > 0 && q.entries < entriesMax && q.entryDue(0)
+	return len(q.verified) > 0 && q.entries < entriesMax && q.textRounds < entriesMax && q.entryDue(0)
 }
 
 // entryDue reports whether enough proofs are ready for a Raft entry. It counts the verified proofs, and as many more as the parameter
@@ -58,7 +58,7 @@ func (q *Queue) entryDue(unverified int) bool {
 	for i := 0; i < len(q.verified) && missing > 0; i++ {
 		missing -= q.verified[i].left
 	}
-	return q.entries == 0 || missing <= 0
+	return q.entries+q.textRounds == 0 || missing <= 0
 }
 
 // proposeEntries proposes Raft entries until too few proofs wait. Only one goroutine runs it, so proofs keep their order.
@@ -175,6 +175,8 @@ func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
+	var completed []*submission
 	for i, p := range batch {
 		if err == nil {
 			q.chargeOutcome(p, &Decided{Receipt: result.Receipts[i]})
@@ -188,7 +190,12 @@ func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.
 			p.of.outcomes[p.at].Receipt = result.Receipts[i]
 		}
 		p.of.settle(1, err)
+		if p.of.left == 0 && p.of.err == nil {
+			completed = append(completed, p.of)
+		}
 	}
+	q.keepTexts(completed)
+
 	q.entries--
 	q.propose()
 	q.startWorkers()

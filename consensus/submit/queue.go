@@ -121,9 +121,10 @@ type Queue struct {
 	servedFloor float64   // where source.served starts for a source that was idle: the value of the source that was served last
 
 	// Submissions that wait for a Raft entry.
-	verified  []*submission
-	entries   int  // being committed
-	proposing bool // proposeEntries is running
+	verified   []*submission
+	entries    int  // being committed
+	textRounds int  // being committed
+	proposing  bool // proposeEntries is running
 
 	calls map[peer.ID]*calls // submissions to be forwarded, by node
 }
@@ -198,6 +199,7 @@ type submission struct {
 	envelopes []*pci.Envelope   // only on the leader; nil for a proof that must not be proposed
 	texts     [][]detached.Text // detached texts of each envelope
 	outcomes  []Decided
+	textRound *textRound     // stores the texts; only read it with mu, even after done
 	checked   bool           // all proofs are verified
 	left      int            // proofs to be verified, then proofs without a result
 	next      int            // first proof without a Raft entry

@@ -121,7 +121,7 @@ func (q *Queue) lead(ctx context.Context, s *submission) error {
 	if err := q.wait(ctx, s, q.cfg.attemptTimeout); err != nil {
 		return err
 	}
-	return q.keepTexts(ctx, s)
+	return q.awaitTexts(ctx, s)
 }
 
 type silence struct {

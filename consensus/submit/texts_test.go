@@ -2,10 +2,13 @@ package submit
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -88,6 +91,112 @@ func TestAMemoryIsLimitedInBytes(t *testing.T) {
 			if err != nil || (got[0].Reject != nil) != wantRefused {
 				t.Errorf("a memory of %d bytes got %+v, %v; want a refusal: %t", len(words), got, err, wantRefused)
 			}
+		}
+	})
+}
+
+// slowTexts is a region that stores no text until a channel is closed.
+type slowTexts struct {
+	Region
+	release chan struct{}
+	waiting *atomic.Int64
+}
+
+func (r slowTexts) KeepTexts(ctx context.Context, receipts []fsm.Receipt, texts [][]detached.Text) error {
+	r.waiting.Add(1)
+	select {
+	case <-r.release:
+		return r.Region.KeepTexts(ctx, receipts, texts)
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// castWithSlowTexts returns three voters, of which the first one leads.
+func castWithSlowTexts(t *testing.T) (*cast, slowTexts) {
+	slow := slowTexts{release: make(chan struct{}), waiting: &atomic.Int64{}}
+	c := newCast(t, 3, 0, func(cfg *Config) {
+		cfg.workers = 1 // so that all waiting proofs are verified at once
+		inner := cfg.Region
+		cfg.Region = func() Region { return slowTexts{inner(), slow.release, slow.waiting} }
+	})
+	c.lead(0)
+	return c, slow
+}
+
+func TestWaitingRequestsShareARoundOfTexts(t *testing.T) {
+	for name, test := range map[string]struct{ nodes, requests, textBytes, wantRounds int }{
+		"at the leader":  {1, 12, 10, 1},
+		"also forwarded": {3, 12, 10, 1},
+		"a full round":   {1, roundBytesEnough / detached.TextBytesMax, detached.TextBytesMax, 1},
+		"one text more":  {1, roundBytesEnough/detached.TextBytesMax + 1, detached.TextBytesMax, 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c, slow := castWithSlowTexts(t)
+			leader := c.regions[0]
+
+			// The requests pile up behind proofs without texts, whose entry takes a second.
+			var requests sync.WaitGroup
+			leader.on(func(context.Context, int) error {
+				<-time.After(time.Second)
+				return nil
+			})
+			ahead := c.proofs(2 * test.requests)
+			requests.Go(func() { c.queues[0].Submit(t.Context(), ahead) })
+			synctest.Wait()
+
+			impatient, hangUp := context.WithCancel(t.Context())
+			defer hangUp()
+			var acknowledged atomic.Int64
+			for i := range test.requests {
+				raw := c.withText(t, detached.Text{Text: strings.Repeat("x", test.textBytes)})
+				ctx := t.Context()
+				if i == 0 {
+					ctx = impatient
+				}
+				requests.Go(func() {
+					if _, err := c.queues[i%test.nodes].Submit(ctx, [][]byte{raw}); err == nil {
+						acknowledged.Add(1)
+					}
+				})
+			}
+
+			<-time.After(3 * time.Second)
+			hangUp()
+			synctest.Wait()
+			if acknowledged.Load() > 0 {
+				t.Errorf("%s: a request was acknowledged before its text was stored", name)
+			}
+
+			close(slow.release)
+			requests.Wait()
+			synctest.Wait()
+			if int(acknowledged.Load()) != test.requests-1 || len(leader.texts) != test.requests {
+				t.Errorf("%s: %d of %d requests succeeded, with %d texts; only one has hung up",
+					name, acknowledged.Load(), test.requests, len(leader.texts))
+			}
+			if leader.keeps != test.wantRounds {
+				t.Errorf("%s: %d rounds, want %d", name, leader.keeps, test.wantRounds)
+			}
+		})
+	}
+}
+
+func TestSendersThatHangUpCannotPileUpRoundsOfTexts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, slow := castWithSlowTexts(t)
+		for range entriesMax + 1 {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			c.queues[0].Submit(ctx, [][]byte{c.withText(t, detached.Text{Text: "why"})})
+			cancel()
+		}
+		if got := slow.waiting.Load(); got != entriesMax {
+			t.Errorf("%d rounds run, want %d", got, entriesMax)
+		}
+
+		time.AfterFunc(time.Second, func() { close(slow.release) })
+		if _, err := c.queues[0].Submit(t.Context(), c.proofs(1)); err != nil {
+			t.Errorf("a proof that waited for the rounds got %v", err)
 		}
 	})
 }

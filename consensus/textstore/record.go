@@ -80,9 +80,12 @@ func parseFrame(b []byte) (f frame, ok bool) {
 }
 
 // frames calls visit for each record in b with its position. It stops at the first damaged record.
+// The frame is valid only during the call.
 func frames(b []byte, visit func(at int, f *frame)) {
+	var f frame // one for all records, because it escapes to the heap
 	for at := 0; at < len(b); {
-		f, ok := parseFrame(b[at:])
+		var ok bool
+		f, ok = parseFrame(b[at:])
 		if !ok {
 			return
 		}
