@@ -42,19 +42,19 @@ func Join(envelope []byte, texts []Text) []byte {
 	return append(b, '}')
 }
 
-// cut undoes [Join] without parsing. It only guesses where the envelope ends. The guess is right if that part decodes,
-// because no JSON object is the beginning of another one. rest begins with the name of the member texts.
-func cut(submission []byte) (envelope, rest []byte, ok bool) {
+// cut decodes the envelope in what [Join] wrote. rest begins with the name of the member texts. For a submission of
+// any other form, the envelope is nil.
+func cut(submission []byte) (e *pci.Envelope, rest []byte) {
 	inside, joined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
 	if !joined || len(submission) > cutBytesMax {
-		return nil, nil, false
+		return nil, nil
 	}
 
-	end := bytes.LastIndex(inside, []byte(afterEnvelope))
-	if end < 0 {
-		return nil, nil, false
+	e, rest = pci.CutEnvelope(inside)
+	if !bytes.HasPrefix(rest, []byte(afterEnvelope)) {
+		return nil, nil
 	}
-	return inside[:end], inside[end+len(","):], true
+	return e, rest[len(","):]
 }
 
 // AppendTexts appends texts as an array in canonical JSON.
@@ -132,11 +132,10 @@ func Open(submission []byte) (*pci.Envelope, []Text, error) {
 
 // decodeParts returns the result of [Split] and [pci.Decode]. It parses what [Join] wrote only once.
 func decodeParts(submission []byte) (*pci.Envelope, []Text, error) {
-	envelope, rest, ok := cut(submission)
-	if ok {
-		e, envelopeErr := pci.Decode(envelope)
-		texts, textsErr := ParseTexts(append([]byte{'{'}, rest...))
-		if envelopeErr == nil && textsErr == nil {
+	e, rest := cut(submission)
+	if e != nil {
+		texts, err := ParseTexts(append([]byte{'{'}, rest...))
+		if err == nil {
 			return e, texts, nil
 		}
 	}
@@ -146,19 +145,16 @@ func decodeParts(submission []byte) (*pci.Envelope, []Text, error) {
 		return nil, nil, err
 	}
 
-	e, err := pci.Decode(envelope)
+	e, err = pci.Decode(envelope)
 	return e, texts, err
 }
 
 // Envelope reads only the envelope of a submission, with [pci.Decode] or [pci.Inspect]. It may miss a fault in the
 // texts. If [Open] accepts the submission, it returns the same envelope.
 func Envelope(submission []byte, decode func([]byte) (*pci.Envelope, error)) (*pci.Envelope, error) {
-	envelope, _, ok := cut(submission)
-	if ok {
-		e, err := decode(envelope)
-		if err == nil {
-			return e, nil
-		}
+	e, _ := cut(submission)
+	if e != nil {
+		return e, nil
 	}
 
 	envelope, _, err := Split(submission)

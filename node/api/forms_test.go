@@ -1,7 +1,21 @@
 package api
 
+import "github.com/invopop/jsonschema"
+
 // forms has the types of JSON that other packages encode and decode by hand.
-var forms = map[form]any{"envelope": envelope{}, "submission": submission{}, "texts": texts{}, "bundle": bundle{}}
+var forms = map[form]any{
+	"envelope": envelope{}, "submission": submission{}, "texts": texts{}, "bundle": bundle{}, "packed": packedReceipt(""),
+}
+
+type packedReceipt string
+
+func (packedReceipt) JSONSchema() *jsonschema.Schema {
+	return &jsonschema.Schema{
+		Type:            "string",
+		ContentEncoding: "base64",
+		Description:     "The values of a receipt without their names, only on request (docs/reference/http.md).",
+	}
+}
 
 // envelope is a signed proof (docs/reference/envelope.md).
 type envelope struct {

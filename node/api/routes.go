@@ -116,7 +116,14 @@ func (s *Server) sections() []section {
 
 func (s *Server) proofRoutes() []route {
 	submit := post("/v1/proofs", "Submit a proof, or up to 512 proofs, one a line", oneOf{form("envelope"), form("submission")}, wire.Receipt{}, s.submit)
-	submit.takes[wire.MediaNDJSON], submit.gives[wire.MediaNDJSON] = submit.takes[wire.MediaJSON], oneOf{wire.Receipt{}, wire.Problem{}}
+	submit.takes[wire.MediaNDJSON] = submit.takes[wire.MediaJSON]
+	submit.gives[wire.MediaJSON] = oneOf{wire.Receipt{}, form("packed")}
+	submit.gives[wire.MediaNDJSON] = oneOf{wire.Receipt{}, form("packed"), wire.Problem{}}
+	submit.params = []param{{
+		in:    inHeader,
+		name:  wire.HeaderPrefer,
+		about: "with `" + wire.PreferPacked + "`, the receipt of an accepted step may be a packed string",
+	}}
 	submit.decides = true
 	return []route{
 		submit,

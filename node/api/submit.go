@@ -122,6 +122,9 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 	for {
 		if len(body) == cap(body) {
 			grown := min(max(2*int64(cap(body)), firstReadBytes), limit+1)
+			if len(body) > 0 {
+				grown = max(grown, min(freeBodyBytes, limit+1)) // saves copies, and takes nothing from others
+			}
 			if r.ContentLength >= int64(len(body)) {
 				grown = min(grown, r.ContentLength+1) // one more byte to detect the end
 			}
@@ -182,7 +185,7 @@ func (s *Server) submitOne(r *http.Request, body []byte) (*reply, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.oneProof(r.Context(), func(ctx context.Context) (*wire.Receipt, error) {
+	return s.oneProof(r.Context(), prefersPacked(r), func(ctx context.Context) (*wire.Receipt, error) {
 		outs, err := s.decide(ctx, [][]byte{envelope})
 		if err != nil {
 			return nil, err
@@ -191,13 +194,21 @@ func (s *Server) submitOne(r *http.Request, body []byte) (*reply, error) {
 	})
 }
 
-func (s *Server) oneProof(ctx context.Context, decide func(context.Context) (*wire.Receipt, error)) (*reply, error) {
+func (s *Server) oneProof(
+	ctx context.Context, packed bool, decide func(context.Context) (*wire.Receipt, error),
+) (*reply, error) {
 	var rec *wire.Receipt
 	rep, err := s.work(ctx, func(ctx context.Context) (_ *reply, err error) {
 		if rec, err = decide(ctx); err == nil && rec == nil {
 			err = errors.New("the backend returned no outcome")
 		}
-		return jsonReply(rec, err)
+		if err != nil {
+			return nil, err
+		}
+
+		var body bytes.Buffer
+		err = writeReceipt(&body, rec, packed)
+		return &reply{media: wire.MediaJSON, body: body.Bytes(), applied: -1}, err
 	})
 	s.metrics.proof(ProofResult{rec, err})
 	if err != nil {
@@ -221,7 +232,9 @@ func (s *Server) adopt(r *http.Request, _ args) (*reply, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.oneProof(withCredentials(r).Context(), func(ctx context.Context) (*wire.Receipt, error) { return s.backend.Adopt(ctx, envelope, document) })
+	return s.oneProof(withCredentials(r).Context(), false, func(ctx context.Context) (*wire.Receipt, error) {
+		return s.backend.Adopt(ctx, envelope, document)
+	})
 }
 
 // readAdoption splits the body. An error is a *pci.Reject.
@@ -342,9 +355,10 @@ func (s *Server) submitLines(r *http.Request, body []byte) (*reply, error) {
 		}
 	}
 	b := bytes.NewBuffer(make([]byte, 0, len(outs)*receiptUsualBytes))
+	packed := prefersPacked(r)
 	for _, o := range outs {
 		s.metrics.proof(o)
-		s.writeOutcome(r.Context(), b, o)
+		s.writeOutcome(r.Context(), b, o, packed)
 	}
 	return &reply{status: http.StatusOK, media: wire.MediaNDJSON, body: b.Bytes(), applied: -1}, nil
 }
@@ -355,10 +369,33 @@ func tooManyLines(n int) *failure {
 
 const receiptUsualBytes = 768
 
+// prefersPacked reports whether the client accepts packed receipts. Other preferences are ignored, as RFC 7240 asks.
+func prefersPacked(r *http.Request) bool {
+	for _, header := range r.Header.Values(wire.HeaderPrefer) {
+		for preference := range strings.SplitSeq(header, ",") {
+			if strings.TrimSpace(preference) == wire.PreferPacked {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// writeReceipt writes the line with a receipt.
+func writeReceipt(b *bytes.Buffer, receipt *wire.Receipt, packed bool) error {
+	if !packed || !wire.CanPack(receipt) {
+		return json.NewEncoder(b).Encode(receipt)
+	}
+
+	b.Write(wire.AppendPacked(b.AvailableBuffer(), receipt))
+	return b.WriteByte('\n')
+}
+
 // writeOutcome writes the line with a proof's receipt or error.
-func (s *Server) writeOutcome(ctx context.Context, b *bytes.Buffer, o ProofResult) {
+func (s *Server) writeOutcome(ctx context.Context, b *bytes.Buffer, o ProofResult, packed bool) {
 	if o.Err == nil {
-		if o.Err = json.NewEncoder(b).Encode(o.Receipt); o.Err == nil {
+		o.Err = writeReceipt(b, o.Receipt, packed)
+		if o.Err == nil {
 			return
 		}
 	}

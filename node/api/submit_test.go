@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -415,5 +416,34 @@ func TestPlainCredentials(t *testing.T) {
 	lines := strings.Split(strings.TrimSpace(w.Body.String()), "\n")
 	if len(lines) != 3 || !strings.Contains(lines[1], "GitHub token") || strings.Contains(lines[0]+lines[2], "GitHub token") {
 		t.Errorf("three proofs, the second with a token: %s, want that one refused alone", w.Body)
+	}
+}
+
+func TestReceiptsArePackedOnlyOnRequest(t *testing.T) {
+	for _, test := range []struct {
+		prefer     string
+		code       pci.Code
+		wantPacked bool
+	}{
+		{"", pci.Success, false},
+		{"receipts=packed-2", pci.Success, false},
+		{"receipts=packed-1", pci.Success, true},
+		{"wait=5, receipts=packed-1", pci.Success, true},
+		{"receipts=packed-1", pci.RejectFateViolation, false},
+	} {
+		out := receipt(test.code, knownDigest)
+		out.Receipt.Head = knownDigest
+		submit := func(context.Context, [][]byte) ([]api.ProofResult, error) { return []api.ProofResult{out}, nil }
+		s, _ := newServer(t, &fake{submit: submit}, api.Config{})
+
+		for _, media := range []string{client.MediaJSON, client.MediaNDJSON} {
+			body := call(s, "POST", "/v1/proofs", "{}", "Content-Type", media, "Prefer", test.prefer).Body.Bytes()
+
+			var got client.ProofResult
+			err := json.Unmarshal(body, &got)
+			if err != nil || !reflect.DeepEqual(got.Receipt, out.Receipt) || (body[0] == '"') != test.wantPacked {
+				t.Errorf("%+v as %s: got %s, %v", test, media, body, err)
+			}
+		}
 	}
 }

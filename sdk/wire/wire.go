@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -141,24 +142,33 @@ func (o ProofResult) MarshalJSON() ([]byte, error) {
 	return json.Marshal(o.Problem)
 }
 
-// UnmarshalJSON reads a receipt or a problem. Only a receipt has a finality.
+// UnmarshalJSON reads a receipt, a packed receipt or a problem. Only a receipt has a finality.
 func (o *ProofResult) UnmarshalJSON(text []byte) error {
-	var kind struct {
-		Finality string `json:"finality"`
-		Status   int    `json:"status"`
+	packed, isString := bytes.CutPrefix(bytes.TrimSpace(text), []byte{'"'})
+	if isString {
+		receipt, err := unpack(packed)
+		o.Receipt = receipt
+		return err
 	}
-	if err := json.Unmarshal(text, &kind); err != nil {
+
+	receipt := &Receipt{}
+	if err := json.Unmarshal(text, receipt); err != nil {
 		return fmt.Errorf("decode an outcome: %w", err)
 	}
-	switch {
-	case kind.Finality != "":
-		o.Receipt = &Receipt{}
-		return json.Unmarshal(text, o.Receipt)
-	case kind.Status != 0:
-		o.Problem = &Problem{}
-		return json.Unmarshal(text, o.Problem)
+	if receipt.Finality != "" {
+		o.Receipt = receipt
+		return nil
 	}
-	return errors.New("decode an outcome: neither a receipt nor a problem")
+
+	problem := &Problem{}
+	if err := json.Unmarshal(text, problem); err != nil {
+		return fmt.Errorf("decode an outcome: %w", err)
+	}
+	if problem.Status == 0 {
+		return errors.New("decode an outcome: neither a receipt nor a problem")
+	}
+	o.Problem = problem
+	return nil
 }
 
 // Tip is a head of a session on which the next transition can build.

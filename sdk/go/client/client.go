@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +25,7 @@ import (
 
 const (
 	responseBytesMax  = BatchLinesMax*(16<<10) + 64<<10 // largest response that a client reads
+	announcedBytesMax = 1 << 20                         // allocated before a response arrives
 	problemTextMaxLen = 240
 	problemBytesMax   = 64 << 10 // problem document instead of a stream
 )
@@ -34,6 +36,8 @@ type Config struct {
 	// unix:///home/ada/.bizra/node.sock. If a node does not answer, the client tries the next one.
 	URLs []string
 	// HTTPClient sends the requests, except those to Unix sockets. The default has time limits for connecting. Redirects are never followed.
+	// A transport other than [http.Transport], such as one that traces, gets each call of [Client.Submit] as a request
+	// of its own, with the caller's context.
 	HTTPClient *http.Client
 	// RetriesMax is how often a request is repeated. 0 means 8, and a negative number means never.
 	RetriesMax int
@@ -102,6 +106,9 @@ type Client struct {
 	nodes []endpoint
 	at    atomic.Uint32 // index of the node to try first
 	seen  generations
+
+	mu      sync.Mutex // guards sharers
+	sharers map[*endpoint]*sharer
 }
 
 // endpoint has the address of one node and an HTTP client that reaches it.
@@ -133,6 +140,7 @@ func (c Config) endpoint(node string) endpoint {
 		DialContext:           dialer.DialContext,
 		TLSHandshakeTimeout:   5 * time.Second,
 		MaxIdleConnsPerHost:   16,
+		WriteBufferSize:       64 << 10,         // a shared request in one write
 		IdleConnTimeout:       30 * time.Second, // shorter than the node's, which would close connections that we still use
 		ResponseHeaderTimeout: c.AttemptTimeout,
 	}
@@ -189,12 +197,16 @@ type request struct {
 	token       string // reader token; may be ""
 	bytesMax    int64  // limit for the response; 0 means responseBytesMax
 	tile        bool
+	packed      bool // the answer may have packed receipts
+	shared      bool // the body is one proof, which may travel with those of other calls
 }
 
 type answer struct {
 	status int
 	header http.Header
 	body   []byte
+
+	decoded ProofResult // the receipt in body once it was read, or the caller's line of a shared request
 }
 
 // do sends a request until it gets a final answer. It tries the next node after each failure, and pauses after the last one.
@@ -202,7 +214,19 @@ func (c *Client) do(ctx context.Context, r request) (*answer, error) {
 	r.method = cmp.Or(r.method, http.MethodGet)
 	for attempts := 1; ; attempts++ {
 		node, skip := c.current()
-		ans, last := c.attempt(ctx, node, r)
+
+		var ans *answer
+		var last error
+		if r.shared {
+			ans, last = c.sharerFor(node).attempt(ctx, r)
+
+			// Another call's proof may have caused a failure, so a retry goes alone. But an overloaded node should not
+			// get more requests than before.
+			r.shared = last == nil && ans.status == http.StatusTooManyRequests
+		} else {
+			ans, last = c.attempt(ctx, node, r)
+		}
+
 		var asked time.Duration
 		if last == nil {
 			p := ans.problem()
@@ -242,6 +266,9 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	if r.contentType != "" {
 		req.Header.Set("Content-Type", r.contentType)
 	}
+	if r.packed {
+		req.Header.Set(wire.HeaderPrefer, wire.PreferPacked)
+	}
 	if r.accept != "" {
 		req.Header.Set("Accept", r.accept)
 	}
@@ -264,7 +291,10 @@ func (c *Client) attempt(ctx context.Context, node *endpoint, r request) (*answe
 	}
 	defer res.Body.Close()
 	limit := cmp.Or(r.bytesMax, responseBytesMax)
-	text, err := io.ReadAll(io.LimitReader(res.Body, limit+1))
+	announced := min(max(res.ContentLength, 0), announcedBytesMax)
+	body := bytes.NewBuffer(make([]byte, 0, announced+bytes.MinRead))
+	_, err = body.ReadFrom(io.LimitReader(res.Body, limit+1))
+	text := body.Bytes()
 	if err != nil {
 		return nil, fmt.Errorf("read the answer of %s: %w", node.base, err)
 	}
@@ -292,17 +322,21 @@ func (a *answer) expect(media string) error {
 
 // receipt returns the receipt in the answer, or nil.
 func (a *answer) receipt() *Receipt {
-	var o ProofResult
-	if a.media() != MediaJSON || o.UnmarshalJSON(a.body) != nil {
-		return nil
+	if a.decoded.Receipt != nil || a.media() != MediaJSON {
+		return a.decoded.Receipt
 	}
-	return o.Receipt
+
+	var result ProofResult
+	if result.UnmarshalJSON(a.body) == nil {
+		a.decoded.Receipt = result.Receipt
+	}
+	return a.decoded.Receipt
 }
 
 // problem returns nil for a success. It makes a problem of other errors too, for example those of a proxy.
 func (a *answer) problem() *Problem {
 	if a.status >= 200 && a.status < 300 {
-		return nil
+		return a.decoded.Problem
 	}
 	if a.media() == MediaProblem {
 		var p Problem

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,8 +27,17 @@ const lineRoundsMax = 8
 //
 // An error means that there was no decision, or that the node refused the request with a [*Problem].
 // It is always safe to submit the same envelope again.
+//
+// Concurrent calls share requests, and wait up to 20 ms for each other. A lone call never waits. Each call keeps its
+// own result, context and retries. See also [Config.HTTPClient].
 func (c *Client) Submit(ctx context.Context, envelope []byte) (*Receipt, error) {
-	return c.post(ctx, "/v1/proofs", envelope, envelope)
+	r := proofsRequest(MediaJSON, envelope)
+	r.shared = true
+	return c.post(ctx, r, envelope)
+}
+
+func proofsRequest(media string, body []byte) request {
+	return request{method: http.MethodPost, path: "/v1/proofs", contentType: media, body: body, packed: true}
 }
 
 // Adopt submits a federation document in canonical form, with the signed envelope that adopts it. Errors are those of
@@ -37,7 +47,9 @@ func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*Receipt
 	if err != nil {
 		return nil, fmt.Errorf("submit an adoption: document or envelope is not JSON: %w", err)
 	}
-	return c.post(ctx, "/v1/federation/adoptions", body, envelope)
+
+	r := request{method: http.MethodPost, path: "/v1/federation/adoptions", contentType: MediaJSON, body: body}
+	return c.post(ctx, r, envelope)
 }
 
 // ErrOtherProof indicates an answer about another proof than the submitted one. The result of the submitted proof is unknown:
@@ -46,15 +58,13 @@ var ErrOtherProof = errors.New("the answer is about another proof: the node, or 
 
 // checkOf returns an error if the receipt is for another proof than the submitted one.
 func checkOf(r *Receipt, submission []byte) error {
-	envelope, _, err := detached.Split(submission)
-	if err != nil {
-		return nil //nolint:nilerr // see below
-	}
-	env, err := pci.Inspect(envelope)
+	env, err := detached.Envelope(submission, pci.Inspect)
 	if err != nil {
 		return nil //nolint:nilerr // an invalid envelope has no digest; its receipt says that it was refused
 	}
-	return checkDigest(r, fmt.Sprintf("%x", env.Digest()))
+
+	digest := env.Digest()
+	return checkDigest(r, hex.EncodeToString(digest[:]))
 }
 
 func checkDigest(r *Receipt, digest string) error {
@@ -65,8 +75,8 @@ func checkDigest(r *Receipt, digest string) error {
 }
 
 // post submits an envelope, or a body that contains it, and returns the receipt.
-func (c *Client) post(ctx context.Context, path string, body, envelope []byte) (*Receipt, error) {
-	ans, err := c.do(ctx, request{method: http.MethodPost, path: path, contentType: MediaJSON, body: body})
+func (c *Client) post(ctx context.Context, req request, envelope []byte) (*Receipt, error) {
+	ans, err := c.do(ctx, req)
 	if err != nil {
 		return nil, fmt.Errorf("submit a proof: %w", err)
 	}
@@ -116,12 +126,11 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]ProofRe
 		}
 	}
 	for round := 0; len(open) > 0; round++ {
-		var body bytes.Buffer
-		for _, i := range open {
-			body.Write(lines[i])
-			body.WriteByte('\n')
+		sent := make([][]byte, len(open)+1) // one more, so that the last line ends with a break too
+		for k, i := range open {
+			sent[k] = lines[i]
 		}
-		answers, err := c.postLines(ctx, body.Bytes(), len(open))
+		answers, err := c.postLines(ctx, bytes.Join(sent, []byte{'\n'}), len(open))
 		if err != nil {
 			return nil, err
 		}
@@ -148,7 +157,7 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]ProofRe
 }
 
 func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]ProofResult, error) {
-	ans, err := c.do(ctx, request{method: http.MethodPost, path: "/v1/proofs", contentType: MediaNDJSON, body: body})
+	ans, err := c.do(ctx, proofsRequest(MediaNDJSON, body))
 	if err == nil {
 		err = ans.expect(MediaNDJSON)
 	}
@@ -172,7 +181,8 @@ func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]Proof
 // oneLine returns an envelope without line breaks. It refuses invalid JSON, because its line breaks could
 // shift the answers of other proofs.
 func oneLine(envelope []byte) ([]byte, *Problem) {
-	if !bytes.ContainsAny(envelope, "\n\r") && len(bytes.TrimSpace(envelope)) > 0 {
+	hasBreak := bytes.IndexByte(envelope, '\n') >= 0 || bytes.IndexByte(envelope, '\r') >= 0
+	if !hasBreak && len(bytes.TrimSpace(envelope)) > 0 {
 		return envelope, nil
 	}
 	var b bytes.Buffer

@@ -90,7 +90,7 @@ type detacher struct {
 // object copies the object at a path. The names of the members to detach are relative to it.
 func (d *detacher) object(v pci.Value, path string, names []string) error {
 	d.data = append(d.data, '{')
-	for i, m := range v.Members() {
+	for i, m := range v.AppendMembers(make([]pci.Member, 0, 16)) {
 		if i > 0 {
 			d.data = append(d.data, ',')
 		}
@@ -134,7 +134,7 @@ func namesInside(m pci.Member, names []string) (inner []string) {
 func (d *detacher) digest(name string, v pci.Value) error {
 	t := detached.Text{Text: v.String()}
 	if v.Kind() != pci.StringKind || name == "input" {
-		t.Text = string(v.AppendCanonical(nil))
+		t.Text = v.Canonical()
 	}
 	if t.Text == "" || v.Kind() == pci.NullKind || len(detached.In(v)) > 0 {
 		d.data = v.AppendCanonical(d.data)

@@ -1,0 +1,270 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptrace"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Concurrent calls of [Client.Submit] share a request, because a request costs more than several proofs in it. They
+// share only one attempt. Each call keeps its own retries and pauses in [Client.do].
+
+const (
+	sharedCallsMax     = 64
+	sharedBytesMax     = 63 << 10 // a node never refuses a body of this size for lack of memory
+	sharedLineBytesMax = 16 << 10 // a longer proof would delay the others
+
+	// A call waits for others for half of the last round trip, within these limits.
+	gatherMin = time.Millisecond
+	gatherMax = 20 * time.Millisecond
+)
+
+// errSendAlone means that only a request of its own can get a call its answer.
+var errSendAlone = errors.New("the proof needs a request of its own")
+
+// sharer gathers the calls of one client to one node.
+type sharer struct {
+	client *Client
+	node   *endpoint
+
+	mu        sync.Mutex // guards the fields below
+	active    int        // calls in attempt
+	expected  int        // the recent peak of active; a request with as many calls waits for no more
+	roundTrip time.Duration
+	gathering *sharedRequest // or nil
+}
+
+// sharedRequest is one request for several calls. sharer.mu guards the fields above done.
+type sharedRequest struct {
+	calls  []*sharedCall // those that still wait
+	bytes  int
+	timer  *time.Timer
+	cancel context.CancelFunc // nil until the request is sent
+
+	done   chan struct{} // closed when the fields below, and the results of the calls, are set
+	answer *answer
+	err    error
+}
+
+type sharedCall struct {
+	request *sharedRequest
+	proof   []byte // belongs to the caller, so it is read only while the call waits
+	result  []byte // its line of the answer, or nil
+}
+
+// sharerFor returns the sharer for a node. Clients with different tokens have the same nodes, but their own sharers.
+func (c *Client) sharerFor(node *endpoint) *sharer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if c.sharers == nil {
+		c.sharers = map[*endpoint]*sharer{}
+	}
+	if c.sharers[node] == nil {
+		c.sharers[node] = &sharer{client: c, node: node}
+	}
+	return c.sharers[node]
+}
+
+// needsContext reports whether a request may depend on the values in its caller's context. A transport of the user
+// may take a trace or a credential from there, and one request cannot carry those of several callers.
+func (e *endpoint) needsContext(ctx context.Context) bool {
+	transport := e.http.Transport
+	if transport == nil {
+		transport = http.DefaultTransport
+	}
+
+	_, standard := transport.(*http.Transport)
+	return !standard || httptrace.ContextClientTrace(ctx) != nil
+}
+
+// attempt is [Client.attempt] for a request with one proof.
+func (s *sharer) attempt(ctx context.Context, r request) (*answer, error) {
+	// A line break would shift the answers of the other calls, and so would an empty last line.
+	isLine := bytes.IndexByte(r.body, '\n') < 0 && len(bytes.TrimSpace(r.body)) > 0
+	if !isLine || len(r.body) > sharedLineBytesMax || ctx.Err() != nil || s.node.needsContext(ctx) {
+		return s.client.attempt(ctx, s.node, r)
+	}
+
+	call := s.join(r.body)
+	defer s.leave()
+	if call == nil {
+		return s.timedAttempt(ctx, r)
+	}
+
+	select {
+	case <-call.request.done:
+	case <-ctx.Done():
+		s.abandon(call)
+		return nil, context.Cause(ctx)
+	}
+
+	own, err := call.ownAnswer()
+	if errors.Is(err, errSendAlone) {
+		return s.timedAttempt(ctx, r)
+	}
+	return own, err
+}
+
+// join adds a proof to the next request. It returns nil if no other call is active: a lone caller never waits.
+func (s *sharer) join(proof []byte) *sharedCall {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.active++
+	s.expected = max(s.expected, s.active)
+	if s.active == 1 {
+		return nil
+	}
+
+	if s.gathering != nil && s.gathering.bytes+len(proof)+1 > sharedBytesMax {
+		s.flush()
+	}
+	if s.gathering == nil {
+		s.gather()
+	}
+
+	shared := s.gathering
+	call := &sharedCall{request: shared, proof: proof}
+	shared.calls = append(shared.calls, call)
+	shared.bytes += len(proof) + 1
+
+	if len(shared.calls) >= min(s.expected, sharedCallsMax) {
+		s.flush()
+	}
+	return call
+}
+
+func (s *sharer) leave() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.active--
+}
+
+// abandon takes a call out of its request. The request ends when nobody waits for it.
+func (s *sharer) abandon(call *sharedCall) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	shared := call.request
+	shared.calls = slices.DeleteFunc(shared.calls, func(other *sharedCall) bool { return other == call })
+	shared.bytes -= len(call.proof) + 1
+
+	if len(shared.calls) == 0 && shared.cancel != nil {
+		shared.cancel()
+	}
+}
+
+// gather begins the next request. The caller must hold mu.
+func (s *sharer) gather() {
+	shared := &sharedRequest{done: make(chan struct{})}
+	s.gathering = shared
+
+	wait := min(max(s.roundTrip/2, gatherMin), gatherMax)
+	shared.timer = time.AfterFunc(wait, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+
+		if s.gathering == shared {
+			s.flush()
+		}
+	})
+}
+
+// flush sends the gathered request. The caller must hold mu.
+func (s *sharer) flush() {
+	shared := s.gathering
+	s.gathering = nil
+	shared.timer.Stop()
+
+	if len(shared.calls) < 2 {
+		shared.err = errSendAlone
+		close(shared.done)
+		return
+	}
+
+	calls := slices.Clone(shared.calls)
+	body := make([]byte, 0, shared.bytes)
+	for _, call := range calls {
+		body = append(body, call.proof...)
+		body = append(body, '\n')
+	}
+
+	// The request belongs to no caller, so that no caller's deadline ends it for the others.
+	ctx, cancel := context.WithCancel(context.Background())
+	shared.cancel = cancel
+	go func() {
+		defer close(shared.done)
+		defer cancel()
+
+		shared.answer, shared.err = s.timedAttempt(ctx, proofsRequest(MediaNDJSON, body))
+		if shared.err == nil && shared.answer.expect(MediaNDJSON) == nil {
+			assignLines(calls, shared.answer.body)
+		}
+	}()
+}
+
+// assignLines gives each call its line of an answer, if there is exactly one for each.
+func assignLines(calls []*sharedCall, body []byte) {
+	lineBreak := []byte{'\n'}
+	lines := bytes.SplitN(bytes.TrimSuffix(body, lineBreak), lineBreak, len(calls)+1)
+	if len(lines) != len(calls) {
+		return
+	}
+
+	for i, call := range calls {
+		call.result = lines[i]
+	}
+}
+
+// timedAttempt sends a request, and learns how long and for how many calls the next one should wait.
+func (s *sharer) timedAttempt(ctx context.Context, r request) (*answer, error) {
+	sent := time.Now()
+	ans, err := s.client.attempt(ctx, s.node, r)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.roundTrip = time.Since(sent)
+	s.expected = max(s.active, s.expected*3/4) // it falls slowly, because some callers are between two calls
+	return ans, err
+}
+
+// ownAnswer returns what a request with only this call's proof would have returned, or [errSendAlone].
+func (c *sharedCall) ownAnswer() (*answer, error) {
+	if c.request.err != nil {
+		return nil, c.request.err
+	}
+	own := *c.request.answer
+
+	// A busy node would have refused each call, with the same Retry-After.
+	problem := own.problem()
+	if problem != nil && problem.Temporary() {
+		return &own, nil
+	}
+
+	// Any other fault of the whole request leaves no line. Another call's proof may have caused it, as in a firewall.
+	if own.decoded.UnmarshalJSON(c.result) != nil {
+		return nil, errSendAlone
+	}
+
+	problem = own.decoded.Problem
+	if problem == nil {
+		return &own, nil
+	}
+	if problem.Temporary() {
+		return nil, errSendAlone // a line has no Retry-After
+	}
+
+	id := own.header.Get(HeaderRequestID)
+	if id != "" {
+		problem.Instance = "urn:bizra:request:" + id
+	}
+	return &own, nil
+}

@@ -1,0 +1,317 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptrace"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+const roundTrip = 10 * time.Millisecond
+
+// decideByName answers one proof as its text says. The digest in a receipt is that text.
+func decideByName(proof string) (status int, media, body string) {
+	proof = strings.TrimSpace(proof)
+	switch proof {
+	case "", "malformed", "refused texts":
+		return 400, client.MediaProblem, fmt.Sprintf(`{"status":400,"detail":%q}`, proof)
+	case "throttled":
+		return 429, client.MediaProblem, `{"status":429}`
+	case "over quota":
+		return 429, client.MediaJSON, receiptJSON(proof, pci.RejectRateLimited)
+	case "garbled":
+		return 200, client.MediaJSON, "?"
+	case "two answers":
+		return 200, client.MediaJSON, receiptJSON("a", pci.Success) + "\n" + receiptJSON("b", pci.Success)
+	}
+	return 200, client.MediaJSON, receiptJSON(proof, pci.Success)
+}
+
+// replyByName is a node that answers after roundTrip. Some proofs make it fail a whole request.
+func replyByName(_ int, r *http.Request, body string) (*http.Response, error) {
+	err := periodic.Sleep(r.Context(), roundTrip)
+	switch {
+	case err != nil:
+		return nil, err
+	case strings.Contains(body, "reset"):
+		return nil, errRefused
+	case strings.Contains(body, "firewall"):
+		return problem(403), nil
+	case strings.Contains(body, "unavailable"):
+		return problem(503, "Retry-After", "7"), nil
+	case len(body) > client.ProofBytesMax:
+		return problem(413), nil
+	}
+
+	if r.Header.Get("Content-Type") == client.MediaJSON {
+		status, media, text := decideByName(body)
+		text = strings.Replace(text, `{"status"`, `{"instance":"urn:bizra:request:id","status"`, 1)
+		return answer(status, media, text, "Retry-After", "7"), nil
+	}
+
+	var lines strings.Builder
+	for proof := range strings.Lines(body) {
+		_, _, text := decideByName(proof)
+		fmt.Fprintln(&lines, text)
+	}
+	return answer(200, client.MediaNDJSON, lines.String(), client.HeaderRequestID, "id"), nil
+}
+
+// crowd submits proofs concurrently. Its client has a standard transport, so the calls may share requests.
+type crowd struct {
+	sync.WaitGroup
+	t      *testing.T
+	node   *script
+	client *client.Client
+}
+
+func newCrowd(t *testing.T) *crowd {
+	node := &script{began: time.Now(), reply: replyByName}
+	transport := &http.Transport{}
+	transport.RegisterProtocol("http", node)
+
+	cfg := client.Config{URLs: []string{"http://one"}, HTTPClient: &http.Client{Transport: transport}, RetriesMax: 2}
+	return &crowd{t: t, node: node, client: must(client.New(cfg))}
+}
+
+func (c *crowd) accept(ctx context.Context, proof string) {
+	receipt, err := c.client.Submit(ctx, []byte(proof))
+	if err != nil || receipt.Digest != strings.TrimSpace(proof) {
+		c.t.Errorf("the good proof %.20q got %+v, %v; want its receipt", proof, receipt, err)
+	}
+}
+
+// start begins a call for each good proof, in order. The first call of a client goes alone.
+func (c *crowd) start(ctx context.Context, proofs ...string) {
+	for _, proof := range proofs {
+		c.Go(func() { c.accept(ctx, proof) })
+		synctest.Wait()
+	}
+}
+
+// result describes everything that a caller sees of a call.
+func (c *crowd) result(proof string) string {
+	began := time.Now()
+	receipt, err := c.client.Submit(c.t.Context(), []byte(proof))
+	refusal, _ := errors.AsType[*client.Problem](err)
+	return fmt.Sprintf("%+v, %v, %#v after %v", receipt, err, refusal, time.Since(began).Truncate(time.Second))
+}
+
+func TestABadProofAffectsNoOtherCall(t *testing.T) {
+	sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})}
+	payload := &client.Payload{Action: "session.open", Data: mustParse(t, `{"session":"s","reason":"why"}`)}
+	getsOtherDigest := string(must(client.Complete(payload, sender, client.Context{})).Submission())
+
+	for _, proof := range []string{
+		"malformed", "refused texts", "throttled", "over quota", "garbled", "two answers", "reset", "firewall",
+		"unavailable", "", " ", "two\nlines", "end\n", strings.Repeat("x", client.ProofBytesMax+1), getsOtherDigest,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			alone := newCrowd(t).result(proof)
+			if proof == getsOtherDigest && !strings.Contains(alone, client.ErrOtherProof.Error()) {
+				t.Errorf("the receipt of another proof was accepted: %s", alone)
+			}
+
+			c := newCrowd(t)
+			c.start(t.Context(), "first", "before")
+			c.Go(func() {
+				if got := c.result(proof); got != alone {
+					t.Errorf("%.20q among others: %s\nalone: %s", proof, got, alone)
+				}
+			})
+			synctest.Wait()
+			c.start(t.Context(), "after")
+			c.Wait()
+
+			if !slices.ContainsFunc(c.node.calls, func(r call) bool { return strings.HasSuffix(r.body, "\nafter\n") }) {
+				t.Errorf("%.20q: no request was shared", proof)
+			}
+		})
+	}
+}
+
+func TestAnEndedContextAffectsNoOtherCall(t *testing.T) {
+	for patience, wantBody := range map[time.Duration]string{
+		0:                "b\nc\n",
+		time.Microsecond: "b\nc\n",
+		roundTrip / 2:    "a\nb\nc\n",
+	} {
+		for _, want := range []error{context.Canceled, context.DeadlineExceeded} {
+			synctest.Test(t, func(t *testing.T) {
+				ctx, cancel := context.WithTimeoutCause(t.Context(), patience, want)
+				defer cancel()
+
+				c := newCrowd(t)
+				c.start(t.Context(), "first")
+				c.Go(func() {
+					proof := []byte("a")
+					_, err := c.client.Submit(ctx, proof)
+					proof[0] = '\n' // the buffer is the caller's again
+
+					if took := time.Since(c.node.began); !errors.Is(err, want) || took != patience {
+						t.Errorf("got %v after %v, want %v after %v", err, took, want, patience)
+					}
+				})
+				synctest.Wait()
+				c.start(t.Context(), "b", "c")
+				c.Wait()
+
+				if last := c.node.calls[len(c.node.calls)-1].body; last != wantBody {
+					t.Errorf("a caller left after %v: the last request is %q, want %q", patience, last, wantBody)
+				}
+			})
+		}
+	}
+}
+
+func TestASharedRequestEndsWithItsLastCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCrowd(t)
+		ended := make(chan error, 3)
+		c.node.reply = func(_ int, r *http.Request, _ string) (*http.Response, error) {
+			<-r.Context().Done()
+			ended <- r.Context().Err()
+			return nil, r.Context().Err()
+		}
+
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, cancel)
+		for range 3 {
+			c.Go(func() { c.client.Submit(ctx, []byte("a")) })
+		}
+		c.Wait()
+		synctest.Wait()
+
+		if len(ended) != 2 {
+			t.Errorf("%d requests have ended, want the lone and the shared one", len(ended))
+		}
+	})
+}
+
+func TestBusyCallersShareAndALoneOneNeverWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const callers, rounds = 16, 20
+		c := newCrowd(t)
+		for caller := range callers {
+			c.Go(func() {
+				for round := range rounds {
+					c.accept(t.Context(), fmt.Sprint(caller, round))
+				}
+			})
+		}
+		c.Wait()
+		if len(c.node.calls) > 4*rounds {
+			t.Errorf("%d requests for %d proofs", len(c.node.calls), callers*rounds)
+		}
+
+		began := time.Now()
+		c.accept(t.Context(), "lone")
+		if took := time.Since(began); took != roundTrip {
+			t.Errorf("a lone call after a crowd took %v, want %v", took, roundTrip)
+		}
+	})
+}
+
+func TestASlowRequestDelaysOthersOnlyBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCrowd(t)
+		c.node.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
+			if body == "slow" {
+				<-time.After(10 * time.Second)
+			}
+			return replyByName(n, r, body)
+		}
+		c.accept(t.Context(), "slow")
+		c.start(t.Context(), "slow")
+
+		began := time.Now()
+		c.accept(t.Context(), "quick")
+		if waited := time.Since(began) - roundTrip; waited > 20*time.Millisecond {
+			t.Errorf("a call waited %v for others, want at most 20ms", waited)
+		}
+		c.Wait()
+	})
+}
+
+func TestLimitsOfASharedRequest(t *testing.T) {
+	for _, test := range []struct{ proofs, bytes, wantRequests int }{
+		{64, 1, 1}, {65, 1, 2}, {63, 1023, 1}, {63, 1024, 2}, {2, 16 << 10, 1}, {2, 16<<10 + 1, 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCrowd(t)
+			c.start(t.Context(), "first")
+			c.start(t.Context(), slices.Repeat([]string{strings.Repeat("x", test.bytes)}, test.proofs)...)
+			c.Wait()
+
+			if got := len(c.node.calls) - 1; got != test.wantRequests {
+				t.Errorf("%+v: got %d requests", test, got)
+			}
+		})
+	}
+}
+
+func TestSharedCallsObeyRetryAfter(t *testing.T) {
+	for status, wantRetries := range map[int]int{429: 2, 503: 4} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCrowd(t)
+			c.node.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
+				if n == 1 {
+					return problem(status, "Retry-After", "7"), nil
+				}
+				return replyByName(n, r, body)
+			}
+			c.start(t.Context(), "first", "a", "b", "c", "d")
+			c.Wait()
+
+			retries := c.node.calls[2:]
+			if len(retries) != wantRetries || retries[0].at < 7*time.Second {
+				t.Errorf("after status %d came %v, want %d requests after 7s", status, retries, wantRetries)
+			}
+		})
+	}
+}
+
+func TestEachCallKeepsItsTraceAndToken(t *testing.T) {
+	type traceKey struct{}
+
+	for _, carrier := range []string{"transport", "httptrace", "token"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCrowd(t)
+			c.node.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
+				if r.Context().Value(traceKey{}) != body {
+					t.Errorf("%s: the request %q does not belong to one caller", carrier, body)
+				}
+				return replyByName(n, r, body)
+			}
+
+			if carrier == "transport" {
+				c.client = newClient(t, c.node, client.Config{})
+			}
+			for caller := range 4 {
+				name := strconv.Itoa(caller)
+				ctx := context.WithValue(t.Context(), traceKey{}, name)
+				own := &crowd{t: t, client: c.client}
+				switch carrier {
+				case "httptrace":
+					ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{})
+				case "token":
+					own.client = c.client.WithToken(name)
+				}
+				c.Go(func() { own.accept(ctx, name) })
+			}
+			c.Wait()
+		})
+	}
+}

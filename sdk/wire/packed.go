@@ -1,0 +1,231 @@
+package wire
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"errors"
+	"math"
+	"unicode/utf8"
+
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+)
+
+// A packed receipt is a JSON string with the values of a receipt in base64, without their names. It exists because
+// reading a receipt with encoding/json takes longer than signing its proof. docs/reference/http.md defines the form.
+
+// A client accepts packed receipts with this header and value (RFC 7240). Another form needs another value.
+const (
+	HeaderPrefer = "Prefer"
+	PreferPacked = "receipts=packed-1"
+)
+
+const (
+	packedUsualBytes = 640
+	floatBytes       = 8
+)
+
+var errNotPacked = errors.New("decode an outcome: the string is not a packed receipt")
+
+// CanPack reports whether the packed form has room for everything in a receipt. It has for most accepted steps.
+func CanPack(r *Receipt) bool {
+	usual := outcome.Details{
+		Session: r.Session, Head: r.Digest, State: r.State, Record: r.Record,
+		NTU: r.NTU, Fate: r.Fate, Budget: r.Budget, Agent: r.Agent,
+	}
+	hasGaps := r.Fate != nil && len(r.Fate.Gaps) > 0
+	overspent := r.Budget != nil && r.Budget.Over != nil
+
+	return r.Accepted() && r.Details == usual && !hasGaps && !overspent
+}
+
+// AppendPacked appends the packed form of a receipt for which [CanPack] is true.
+func AppendPacked(dst []byte, r *Receipt) []byte {
+	p := packer{bytes: make([]byte, 0, packedUsualBytes)}
+	p.receipt(r)
+
+	dst = append(dst, '"')
+	dst = base64.StdEncoding.AppendEncode(dst, p.bytes)
+	return append(dst, '"')
+}
+
+// unpack reads a packed receipt from the text after its opening quote.
+func unpack(text []byte) (*Receipt, error) {
+	encoded, closed := bytes.CutSuffix(text, []byte{'"'})
+	values, valid := pci.DecodeBase64(string(encoded))
+	if !closed || !valid {
+		return nil, errNotPacked
+	}
+
+	r := &Receipt{}
+	p := packer{bytes: values, reading: true}
+	p.receipt(r)
+	if p.damaged || len(p.bytes) > 0 || r.Finality == "" {
+		return nil, errNotPacked
+	}
+
+	r.Head = r.Digest
+	return r, nil
+}
+
+// packer reads or writes values, so that one list of fields serves both directions. Writing changes no value.
+type packer struct {
+	bytes   []byte // written so far, or still to be read
+	reading bool
+	damaged bool
+}
+
+func (p *packer) receipt(r *Receipt) {
+	p.texts(&r.Digest, &r.EnvelopeID, &r.Name, &r.Reason, &r.Message, &r.Region, &r.Action, &r.AgentID)
+	p.texts(&r.Session, &r.State, &r.Record, &r.Finality, &r.PolicyHash)
+	packInts(p, &r.Version)
+	packInts(p, &r.Time)
+	p.flag(&r.Repeated)
+
+	if packPresence(p, &r.Index) {
+		packInts(p, r.Index)
+	}
+
+	if packPresence(p, &r.NTU) {
+		p.floats(&r.NTU.Belief, &r.NTU.Entropy, &r.NTU.Potential)
+	}
+
+	if packPresence(p, &r.Fate) {
+		scores := &r.Fate.Scores
+		p.floats(&scores.Fidelity, &scores.Accountability, &scores.Transparency, &scores.Ethics)
+		p.floats(&r.Fate.Composite, &r.Fate.Threshold)
+		p.token(&r.Fate.Weakest)
+		p.flag(&r.Fate.Passed)
+	}
+
+	if packPresence(p, &r.Agent) {
+		p.floats(&r.Agent.MeasuredSNR, &r.Agent.ClaimMax, &r.Agent.Reputation)
+		packInts(p, &r.Agent.Outcomes)
+		packInts(p, &r.Agent.EnoughFrom, &r.Agent.Until)
+		p.token(&r.Agent.Breaker)
+	}
+
+	if packPresence(p, &r.Budget) {
+		p.budget(r.Budget)
+	}
+}
+
+func (p *packer) budget(b *outcome.Budget) {
+	p.token(&b.Task)
+	p.token(&b.Tier)
+	packInts(p, &b.Left.TimeMillis, &b.Left.Tokens, &b.Left.Iterations, &b.Left.Depth, &b.Left.Tracks)
+
+	if packPresence(p, &b.Allocated) {
+		a := b.Allocated
+		p.token(&a.Task)
+		p.token(&a.Tier)
+		packInts(p, &a.TimeMillis, &a.Tokens, &a.Iterations, &a.Depth, &a.Tracks)
+		packInts(p, &a.NTUWindow)
+		p.floats(&a.Complexity, &a.TimeSeconds, &a.Confidence)
+		p.flag(&a.ExtendedThinking)
+	}
+}
+
+// take reads n bytes. It returns nil if there are not as many.
+func (p *packer) take(n int) []byte {
+	if n < 0 || n > len(p.bytes) {
+		p.damaged = true
+		return nil
+	}
+
+	taken := p.bytes[:n]
+	p.bytes = p.bytes[n:]
+	return taken
+}
+
+func packInts[T ~int | ~int64](p *packer, values ...*T) {
+	for _, value := range values {
+		if !p.reading {
+			p.bytes = binary.AppendVarint(p.bytes, int64(*value))
+			continue
+		}
+
+		number, size := binary.Varint(p.bytes)
+		if size <= 0 {
+			p.damaged = true
+			return
+		}
+		p.bytes = p.bytes[size:]
+		*value = T(number)
+	}
+}
+
+func (p *packer) floats(values ...*float64) {
+	for _, value := range values {
+		if !p.reading {
+			p.bytes = binary.LittleEndian.AppendUint64(p.bytes, math.Float64bits(*value))
+			continue
+		}
+
+		bits := p.take(floatBytes)
+		if bits == nil {
+			return
+		}
+		*value = math.Float64frombits(binary.LittleEndian.Uint64(bits))
+
+		// JSON has no such numbers, so no caller expects them.
+		if math.IsNaN(*value) || math.IsInf(*value, 0) {
+			p.damaged = true
+		}
+	}
+}
+
+func (p *packer) texts(values ...*string) {
+	for _, value := range values {
+		length := len(*value)
+		packInts(p, &length)
+		if !p.reading {
+			p.bytes = append(p.bytes, *value...)
+			continue
+		}
+
+		*value = string(p.take(length))
+		if !utf8.ValidString(*value) {
+			p.damaged = true
+		}
+	}
+}
+
+// enumeration is a value that travels by its name, as in JSON.
+type enumeration interface {
+	String() string
+	UnmarshalText(name []byte) error
+}
+
+func (p *packer) token(value enumeration) {
+	name := value.String()
+	p.texts(&name)
+
+	if p.reading && value.UnmarshalText([]byte(name)) != nil {
+		p.damaged = true
+	}
+}
+
+func (p *packer) flag(value *bool) {
+	number := 0
+	if *value {
+		number = 1
+	}
+
+	packInts(p, &number)
+	if p.reading {
+		*value = number != 0
+	}
+}
+
+// packPresence reads or writes whether an optional value follows. When it reads, it allocates the value.
+func packPresence[T any](p *packer, value **T) bool {
+	present := *value != nil
+	p.flag(&present)
+
+	if present && p.reading {
+		*value = new(T)
+	}
+	return present
+}

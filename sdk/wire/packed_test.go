@@ -1,0 +1,113 @@
+package wire
+
+import (
+	"encoding/json"
+	"math"
+	"reflect"
+	"slices"
+	"testing"
+)
+
+// fill gives every field a value, so that a new field fails the tests until it is packed.
+func fill(v reflect.Value, count *int) {
+	*count++
+	switch v.Kind() {
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
+		fill(v.Elem(), count)
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if v.Field(i).CanSet() {
+				fill(v.Field(i), count)
+			}
+		}
+	case reflect.Bool:
+		v.SetBool(true)
+	case reflect.Uint8: // an enumeration
+		v.SetUint(uint64(1 + *count%3))
+	case reflect.Slice:
+		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+	default:
+		v.Set(reflect.ValueOf(*count).Convert(v.Type()))
+	}
+}
+
+// fullReceipt has every field that can be packed, and the one that is named.
+func fullReceipt(with string) *Receipt {
+	r := &Receipt{}
+	fill(reflect.ValueOf(r).Elem(), new(int))
+
+	for name, remove := range unpackable(r) {
+		if name != with {
+			remove()
+		}
+	}
+	return r
+}
+
+func unpackable(r *Receipt) map[string]func() {
+	return map[string]func(){
+		"code":       func() { r.Code = 0 },
+		"head":       func() { r.Head = r.Digest },
+		"ruling":     func() { r.Ruling = nil },
+		"market":     func() { r.Market = nil },
+		"unlicensed": func() { r.Unlicensed = nil },
+		"beyond":     func() { r.Beyond = nil },
+		"over":       func() { r.Budget.Over = nil },
+		"gaps":       func() { r.Fate.Gaps = nil },
+	}
+}
+
+func TestAPackedReceiptLosesNothing(t *testing.T) {
+	for _, want := range []*Receipt{fullReceipt(""), {Finality: FinalityCommitted}} {
+		var got ProofResult
+		err := json.Unmarshal(AppendPacked(nil, want), &got)
+		if err != nil || !CanPack(want) || !reflect.DeepEqual(got.Receipt, want) {
+			t.Errorf("got %+v, %v; want %+v", got.Receipt, err, want)
+		}
+	}
+
+	for name := range unpackable(nil) {
+		if CanPack(fullReceipt(name)) {
+			t.Errorf("a receipt would lose its %s", name)
+		}
+	}
+}
+
+func TestDamagedPackedReceipts(t *testing.T) {
+	damaged := [][]byte{
+		AppendPacked(nil, &Receipt{}),
+		AppendPacked(nil, &Receipt{Finality: "\xff"}),
+	}
+
+	notANumber := fullReceipt("")
+	notANumber.NTU.Belief = math.NaN()
+	damaged = append(damaged, AppendPacked(nil, notANumber))
+
+	whole := AppendPacked(nil, fullReceipt(""))
+	for n := range len(whole) - 1 {
+		damaged = append(damaged, slices.Concat(whole[:n], []byte{'"'}))
+	}
+
+	for _, text := range damaged {
+		var got ProofResult
+		if got.UnmarshalJSON(text) == nil || got.Receipt != nil {
+			t.Errorf("%s was read as %+v", text, got.Receipt)
+		}
+	}
+}
+
+func FuzzPacked(f *testing.F) {
+	f.Add(AppendPacked(nil, fullReceipt(""))[1:])
+	f.Fuzz(func(t *testing.T, text []byte) {
+		first, err := unpack(text)
+		if err != nil {
+			return
+		}
+
+		again, err := unpack(AppendPacked(nil, first)[1:])
+		if err != nil || !reflect.DeepEqual(first, again) {
+			t.Fatalf("%+v became %+v, %v", first, again, err)
+		}
+	})
+}
