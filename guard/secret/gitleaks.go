@@ -108,8 +108,7 @@ type keyword struct {
 
 // ruleIndex has the keywords of the rules by their first three bytes.
 type ruleIndex struct {
-	used     [trigrams / 64]uint64 // a bit for each bucket with keywords; unlike buckets, it fits the fastest cache
-	buckets  [trigrams]uint16      // positions in keywords; the first list there is empty
+	buckets  [trigrams]uint16 // positions in keywords; the first list there is empty
 	keywords [][]keyword
 }
 
@@ -133,7 +132,6 @@ func (x *ruleIndex) add(word keyword) {
 				x.buckets[start] = uint16(len(x.keywords)) //nolint:gosec // at most one for each trigram
 				x.keywords = append(x.keywords, nil)
 			}
-			x.used[start/64] |= 1 << (start % 64)
 			bucket := x.buckets[start]
 			x.keywords[bucket] = append(x.keywords[bucket], word)
 		}
@@ -149,7 +147,7 @@ func (x *ruleIndex) next(text string, from int) (int, []keyword) {
 	rest := text[from:]
 	for i := range len(rest) {
 		recent = recent<<5 | uint64(rest[i]&31)
-		if x.used[recent%trigrams/64]&(1<<(recent%64)) != 0 && i >= 2 {
+		if x.buckets[recent%trigrams] != 0 && i >= 2 {
 			return from + i - 2, x.keywords[x.buckets[recent%trigrams]]
 		}
 	}

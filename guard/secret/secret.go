@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"unicode/utf8"
 
 	"github.com/bizra/bizra/guard/match"
 )
@@ -102,8 +101,6 @@ func (f *keyForms) add(beginning string) {
 	word, bit := letterOrDigit(beginning[0]), uint64(1)
 	if word {
 		bit = 4 << (beginning[0] % 14)
-	} else if len(beginning) > 1 {
-		bit = 2
 	}
 	for c := range f.allowed {
 		if !word || !letterOrDigit(byte(c)) {
@@ -113,6 +110,19 @@ func (f *keyForms) add(beginning string) {
 			if i >= len(beginning) || beginning[i] == byte(c) {
 				f.allowed[c] |= bit << (16 * (i + 1))
 			}
+		}
+	}
+}
+
+// addHint makes the search find three bytes in any case, even inside a word.
+func (f *keyForms) addHint(hint string) {
+	const bit = 2
+	for c := range f.allowed {
+		f.allowed[c] |= bit
+	}
+	for _, form := range []string{hint, strings.ToUpper(hint)} {
+		for i := range 3 {
+			f.allowed[form[i]] |= bit << (16 * (i + 1))
 		}
 	}
 }
@@ -136,8 +146,11 @@ func (f *keyForms) next(text string, i int) int {
 
 var knownForms = sync.OnceValue(func() *keyForms {
 	var all keyForms
-	for _, beginning := range []string{"eyJ", ":", "="} {
+	for _, beginning := range []string{"eyJ", "://", ":AA"} {
 		all.add(beginning)
+	}
+	for _, hint := range nameHints {
+		all.addHint(hint)
 	}
 	for line := range strings.Lines(issued) {
 		f := strings.SplitN(strings.TrimSpace(line), "|", 3)
@@ -156,13 +169,44 @@ var knownForms = sync.OnceValue(func() *keyForms {
 	return &all
 })
 
+// candidates finds the places of a text that [ownMatches] must examine. JSON has a colon every few bytes, so "=" and
+// ":" count only shortly after one of the [nameHints].
+type candidates struct {
+	forms    *keyForms
+	text     string
+	ahead    int // the last result of [keyForms.next]
+	namesEnd int // before this position, "=" and ":" count
+}
+
+// next returns the first place from a position on. Each call must have a later position than the last result.
+func (c *candidates) next(from int) int {
+	if c.ahead < from {
+		c.ahead = c.forms.next(c.text, from)
+	}
+
+	for i := from; i < min(c.ahead, c.namesEnd); i++ {
+		if c.text[i] == '=' || c.text[i] == ':' {
+			return i
+		}
+	}
+
+	if beginsWithHint(c.text[c.ahead:]) {
+		c.noteHint(c.ahead)
+	}
+	return c.ahead
+}
+
+func (c *candidates) noteHint(at int) { c.namesEnd = at + nameReachBytes + 1 }
+
 // ownMatches returns the matches of the forms in this file. With skipData, it leaves out those that are [insideData].
 func ownMatches(text string, skipData bool) []Match {
 	var found []Match
 	known := knownForms()
+	places := candidates{forms: known, text: text}
 	noTokenBefore := 0
 	for i := 0; i < len(text) && len(found) < hitsMax; i++ {
-		if i = known.next(text, i); i > 0 && letterOrDigit(text[i-1]) && letterOrDigit(text[i]) {
+		i = places.next(i)
+		if i > 0 && letterOrDigit(text[i-1]) && letterOrDigit(text[i]) {
 			continue
 		}
 		var m Match
@@ -182,6 +226,7 @@ func ownMatches(text string, skipData bool) []Match {
 				found = append(found, m)
 			}
 			i = m.End - 1
+			places.noteHint(i) // the match is skipped, and may contain one
 		}
 	}
 	return found
@@ -268,10 +313,10 @@ func named(text string, at int) Match {
 			return Match{at + 1, end, "Telegram token"}
 		}
 	}
-	if !mayNameSecret(text[max(0, at-40):at]) || endsSoon(text[at+1:min(len(text), at+14)]) {
+	if endsSoon(text[at+1 : min(len(text), at+14)]) {
 		return Match{}
 	}
-	name := nameBefore(text[max(0, at-40):at])
+	name := nameBefore(text[max(0, at-nameReachBytes):at])
 	if !namesSecret(name) {
 		return Match{}
 	}
@@ -304,21 +349,15 @@ var (
 	afterNameBytes  = setOf(" \"'")
 )
 
-// mayNameSecret is a quick test of the name at the end of a text, for JSON with its many names. Each word of
-// [namesSecret] has "k", "w" or "cr".
-func mayNameSecret(text string) bool {
-	var following byte
-	for i := afterNameBytes.runStart(text, 0, len(text)) - 1; i >= 0 && !beforeNameBytes[text[i]]; i-- {
-		lower := text[i] | 0x20
-		if lower == 'k' || lower == 'w' || (lower == 'c' && following == 'r') {
-			return true
-		}
-		if lower >= utf8.RuneSelf { // the lower case of the Kelvin sign is "k"
-			return true
-		}
-		following = lower
-	}
-	return false
+// nameReachBytes is how much of the text before "=" or ":" counts as a name.
+const nameReachBytes = 40
+
+// nameHints has three bytes of each word of [namesSecret]. The last one is the Kelvin sign, whose lower case is "k".
+var nameHints = []string{"cre", "ssw", "key", "tok", "\u212a"}
+
+func beginsWithHint(text string) bool {
+	head := text[:min(len(text), 3)]
+	return slices.Contains(nameHints, head) || slices.Contains(nameHints, strings.ToLower(head))
 }
 
 func namesSecret(name string) bool {
