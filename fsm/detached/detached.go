@@ -44,8 +44,11 @@ func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	if v.Kind() != pci.ObjectKind {
 		return d, false
 	}
+	return digestOf(v.AppendMembers(make([]pci.Member, 0, 3)))
+}
 
-	members := v.AppendMembers(make([]pci.Member, 0, 3))
+// digestOf reads a digest from the members of an object.
+func digestOf(members []pci.Member) (d Digest, ok bool) {
 	if len(members) != 3 {
 		return Digest{}, false
 	}
@@ -67,24 +70,24 @@ func ParseDigest(v pci.Value) (d Digest, ok bool) {
 }
 
 // In returns the digests in a payload.data, at any depth.
-func In(data pci.Value) []Digest {
-	if !data.Contains(`sha256"`) { // searching is much cheaper than visiting every member
-		return nil
+func In(data pci.Value) []Digest { return appendDigests(nil, data) }
+
+func appendDigests(found []Digest, v pci.Value) []Digest {
+	isNested := v.Kind() == pci.ObjectKind || v.Kind() == pci.ArrayKind
+	if !isNested || !v.Contains(`sha256"`) { // searching is much cheaper than visiting every member
+		return found
 	}
 
-	if d, ok := ParseDigest(data); ok {
-		return []Digest{d}
+	members := v.AppendMembers(make([]pci.Member, 0, 16))
+	if d, ok := digestOf(members); ok {
+		return append(found, d)
 	}
-	var found []Digest
-	switch data.Kind() {
-	case pci.ObjectKind:
-		for _, m := range data.Members() {
-			found = append(found, In(m.Value)...)
-		}
-	case pci.ArrayKind:
-		for _, e := range data.Elems() {
-			found = append(found, In(e)...)
-		}
+
+	for _, m := range members {
+		found = appendDigests(found, m.Value)
+	}
+	for _, e := range v.Elems() {
+		found = appendDigests(found, e)
 	}
 	return found
 }

@@ -168,7 +168,7 @@ func TestDocument(t *testing.T) {
 // FuzzOpen compares the shortcuts of Open and Envelope with parsing the whole submission first.
 func FuzzOpen(f *testing.F) {
 	sign := func(text detached.Text) string {
-		data := parse(f, `{"reason":`+digest(f, text)+`,"texts":[]}`)
+		data := parse(f, `{"reason":`+digest(f, text)+`,"signature":{},"texts":[],"timestamp":""}`)
 		draft := pci.Draft{AgentType: pci.AgentPAT, AgentID: "a", Action: "session.open", Data: data}
 		e, err := pci.Sign(draft, pci.NewKeyFromSeed([32]byte{1}))
 		if err != nil {
@@ -211,6 +211,12 @@ func FuzzOpen(f *testing.F) {
 		}
 		if !slices.Equal(texts, wantTexts) {
 			t.Fatalf("got the texts %v, want %v", texts, wantTexts)
+		}
+
+		for _, sent := range [][]byte{want.Canonical(), detached.Join(want.Canonical(), texts)} {
+			if digest, ok := detached.JoinedDigest(sent); !ok || digest != want.Digest() {
+				t.Fatalf("%s has the digest %x, want %x", sent, digest, want.Digest())
+			}
 		}
 	})
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/hex"
 
+	"github.com/zeebo/blake3"
+
 	"github.com/bizra/bizra/pci"
 )
 
@@ -162,6 +164,28 @@ func Envelope(submission []byte, decode func([]byte) (*pci.Envelope, error)) (*p
 		return nil, err
 	}
 	return decode(envelope)
+}
+
+// JoinedDigest returns [pci.Envelope.Digest] of the signed envelope in what [Join] wrote, without decoding it. It lets
+// a sender recognize its receipt. For a text of another form the result means nothing, so a node must not use it.
+func JoinedDigest(submission []byte) (digest [32]byte, ok bool) {
+	envelope, joined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
+	if joined {
+		end := bytes.LastIndex(envelope, []byte(afterEnvelope))
+		envelope = envelope[:max(end, 0)]
+	}
+
+	// These members follow the payload, so no member of its data can be taken for them.
+	signature := bytes.LastIndex(envelope, []byte(`,"signature":`))
+	timestamp := bytes.LastIndex(envelope, []byte(`,"timestamp":`))
+	if signature < 0 || timestamp < signature {
+		return digest, false
+	}
+
+	signed := append(make([]byte, 0, 2<<10), pci.DigestPrefix...)
+	signed = append(signed, envelope[:signature]...)
+	signed = append(signed, envelope[timestamp:]...)
+	return blake3.Sum256(signed), true
 }
 
 // ParseTexts reads {"texts": […]}.

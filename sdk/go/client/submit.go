@@ -58,12 +58,18 @@ var ErrOtherProof = errors.New("the answer is about another proof: the node, or 
 
 // checkOf returns an error if the receipt is for another proof than the submitted one.
 func checkOf(r *Receipt, submission []byte) error {
+	digest, ok := detached.JoinedDigest(submission)
+	if ok && r.Digest == hex.EncodeToString(digest[:]) {
+		return nil
+	}
+
+	// The submission may have another form than the canonical one.
 	env, err := detached.Envelope(submission, pci.Inspect)
 	if err != nil {
 		return nil //nolint:nilerr // an invalid envelope has no digest; its receipt says that it was refused
 	}
 
-	digest := env.Digest()
+	digest = env.Digest()
 	return checkDigest(r, hex.EncodeToString(digest[:]))
 }
 
