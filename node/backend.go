@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -77,6 +78,8 @@ func apiError(err error) error {
 		return &api.Unavailable{Reason: over.Reason(), RetryAfter: over.RetryAfter, Err: err}
 	case errors.As(err, &over):
 		return &api.Overloaded{Reason: over.Reason(), RetryAfter: over.RetryAfter}
+	case errors.Is(err, p2p.ErrBusy) && errors.Is(err, region.ErrNotCommitted):
+		return &api.Overloaded{Reason: "the voters get too many proofs from other nodes"}
 	case errors.Is(err, region.ErrUnknownOutcome):
 		return &api.Unavailable{Reason: "the proof may have been committed: send the same envelope again to find out, which is safe", Err: err}
 	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader), errors.Is(err, region.ErrNotFounded),

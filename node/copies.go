@@ -52,6 +52,15 @@ func (n *Node) startCopies() {
 	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
 }
 
+// pace implements submit.Config.Pace.
+func (n *Node) pace() float64 {
+	copies := n.copies.Load()
+	if copies == nil {
+		return 0
+	}
+	return copies.Pace()
+}
+
 func (n *Node) copySource(region string) (follow.Source, bool) {
 	if c := n.copies.Load(); c != nil {
 		return c.Source(region)

@@ -41,7 +41,8 @@ func (n *Node) startServices() (err error) {
 	n.closers.Add(follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
 		Copy: n.copySource, Metrics: n.registry, Logger: n.log}).Close)
 	n.queue = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.roster.OtherVoters, Recorded: n.firstReceipt,
-		Committed: n.metrics.Committed, Overloaded: n.metrics.Overloaded, Appended: n.metrics.Appended, Traces: n.traces, Permit: n.permit()})
+		Committed: n.metrics.Committed, Overloaded: n.metrics.Overloaded, Appended: n.metrics.Appended, Traces: n.traces, Permit: n.permit(),
+		Pace: n.pace})
 	n.closers.Add(n.queue.Close)
 	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.roster.OtherVoters,
 		NearestVoter: n.nearestVoter, CanCatchUp: n.roster.CanCatchUp, Expect: n.member.Expect, OnDiffers: n.member.Rebuild}

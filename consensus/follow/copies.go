@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -131,7 +132,7 @@ const (
 type Copies struct {
 	cfg         CopiesConfig
 	copies      map[string]*Copy
-	turns       turns
+	turns       *turns
 	voters      atomic.Pointer[map[peer.ID]p2p.ForeignVoter] // result of Voters; nil after a change of byCopy
 	opens       chan struct{}                                // semaphore
 	cancel      context.CancelFunc
@@ -146,7 +147,7 @@ type Copies struct {
 // NewCopies starts to follow. It doesn't wait until the copies are open.
 func NewCopies(cfg CopiesConfig) *Copies {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Copies{cfg: cfg, copies: make(map[string]*Copy), turns: newTurns(), opens: make(chan struct{}, opensMax), cancel: cancel, modeChanged: make(chan struct{}, 1),
+	s := &Copies{cfg: cfg, copies: make(map[string]*Copy), turns: newTurns(runtime.GOMAXPROCS(0)), opens: make(chan struct{}, opensMax), cancel: cancel, modeChanged: make(chan struct{}, 1),
 		byCopy: make(map[string]map[peer.ID]p2p.ForeignVoter)}
 	s.standby.Store(cfg.Standby)
 	for _, r := range cfg.Regions {

@@ -196,11 +196,11 @@ func (c *Copy) follow(ctx context.Context) (moved bool, err error) {
 
 func (c *Copy) followerConfig(replica CopyReplica) Config {
 	cfg := &c.set.cfg
-	return Config{Host: cfg.Host, Region: c.region, Replica: replicaInTurn{replica, c.set.turns}, Foreign: true,
+	return Config{Host: cfg.Host, Region: c.region, Replica: replicaInTurn{replica, c.region, c.set.turns}, Foreign: true,
 		Peers:      c.peers,
 		OnAdvance:  func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
 		OnExecuted: c.executed,
-		avoidFor:   cfg.avoidFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(cfg.OpenEntries), Frames: cfg.Frames, Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open}
+		avoidFor:   cfg.avoidFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(c.region, cfg.OpenEntries), Frames: cfg.Frames, Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open}
 }
 
 // failed records an error and decides what must happen before the copy is used again.

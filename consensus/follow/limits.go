@@ -2,7 +2,7 @@ package follow
 
 import (
 	"context"
-	"runtime"
+	"sync"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
@@ -13,29 +13,44 @@ const pauseCheck = 10 * time.Second // between calls of [CopiesConfig.Pause]
 
 // turns limits how much of the machine the ledgers of other regions take. Half of the processors execute them, and regions take turns, so
 // that a region with many entries delays the copies of others little, and this region's own work even less.
-type turns chan struct{}
+type turns struct {
+	places chan struct{}
 
-func newTurns() turns { return make(turns, max(1, runtime.GOMAXPROCS(0)/2)) }
-
-func (t turns) take() (done func()) {
-	t <- struct{}{}
-	return func() { <-t }
+	mu    sync.Mutex // guards the fields below
+	usage usage      // of the current period
+	pace  float64    // from the last period; see [Copies.Pace]
 }
 
-func (t turns) open(do OpenEntries) OpenEntries {
+func newTurns(processors int) *turns {
+	return &turns{places: make(chan struct{}, max(1, processors/2)), usage: newUsage()}
+}
+
+// take waits for a turn. executed has the entries that the turn executes, if any.
+func (t *turns) take(region string, executed [][]byte) (done func()) {
+	t.places <- struct{}{}
+	began := time.Now()
+
+	return func() {
+		t.record(region, executed, time.Since(began))
+		<-t.places
+	}
+}
+
+func (t *turns) open(region string, do OpenEntries) OpenEntries {
 	return func(entries [][]byte, verify bool) ([]*fsm.Entry, int, error) {
-		defer t.take()()
+		defer t.take(region, nil)()
 		return do(entries, verify)
 	}
 }
 
 type replicaInTurn struct {
 	CopyReplica
-	turns turns
+	region string
+	turns  *turns
 }
 
 func (r replicaInTurn) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error {
-	defer r.turns.take()()
+	defer r.turns.take(r.region, entries)()
 	return r.CopyReplica.ApplyParsed(parsed, entries)
 }
 

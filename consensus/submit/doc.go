@@ -2,7 +2,7 @@
 //
 // Every node has a [Queue]. On the leader, a proof goes through these steps:
 //
-//  1. Admission: the node has room, and the sender has not sent too many bad proofs (source.go, charge.go).
+//  1. Admission: the node has room, and the sender has not sent too many bad proofs (source.go, charge.go, pace.go).
 //  2. Decoding and verification, in batches. Senders take turns (verify.go).
 //  3. Throttling of agents that the region limits (throttle.go).
 //  4. A Raft entry, together with other proofs that are ready (entry.go).

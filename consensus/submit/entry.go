@@ -65,6 +65,7 @@ func (q *Queue) entryDue(unverified int) bool {
 func (q *Queue) proposeEntries() {
 	region := q.cfg.Region()
 	for {
+		q.awaitPace()
 		stamp, err := region.Stamp(q.ctx)
 		q.mu.Lock()
 		if err != nil {
@@ -173,6 +174,7 @@ func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.
 			q.throttle.forgive()
 		}
 	}
+	pace := q.pace()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -181,6 +183,9 @@ func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.
 		if err == nil {
 			q.chargeOutcome(p, &Decided{Receipt: result.Receipts[i]})
 			q.throttle.learn(p.of.envelopes[p.at], &result.Receipts[i])
+			if result.Receipts[i].HasEntry && !result.Receipts[i].Repeated {
+				q.chargePace(p, pace)
+			}
 		}
 
 		if p.of.gone {

@@ -61,6 +61,9 @@ type Config struct {
 	Recorded func(digest [32]byte) (fsm.Receipt, error)
 	// Permit refuses a proof from a client or a member if its sender lacks a role. If it is nil, all proofs are permitted.
 	Permit func(ctx context.Context, from peer.ID, c Credentials, raw []byte) *pci.Reject
+	// Pace returns how many entries a second the leader may commit now, or 0 for any number. Each 4 KiB count as one
+	// more entry. It may be nil.
+	Pace func() float64
 
 	// The next three are for metrics.
 	Committed  func(proofs int, took time.Duration) // one Raft entry, from the proposal to its result
@@ -125,6 +128,8 @@ type Queue struct {
 	entries    int  // being committed
 	textRounds int  // being committed
 	proposing  bool // proposeEntries is running
+
+	pausedUntil time.Time // of the next Raft entry; see pace.go
 
 	calls map[peer.ID]*calls // submissions to be forwarded, by node
 }

@@ -1,6 +1,7 @@
 package submit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -113,6 +114,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 		return nil, fmt.Errorf("%w: %d proofs with a federation document: only one proof can adopt it", ErrTooLarge, len(raw))
 	}
 	now := time.Now()
+	pace := q.pace()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed {
@@ -120,7 +122,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 	}
 	s := q.source(name, now)
 	size := sizeOf(raw) + len(document)
-	if err := q.refusal(s, len(raw), size, now); err != nil {
+	if err := cmp.Or(q.refusal(s, len(raw), size, now), q.pacedRefusal(s, pace)); err != nil {
 		q.cfg.Overloaded(len(raw))
 		q.forget(s, now)
 		return nil, err

@@ -299,7 +299,7 @@ func TestRequestLimit(t *testing.T) {
 		<-entered
 	}
 	w := call(s, "GET", "/v1/policy", "")
-	if p := recorded(t, w, 503); w.Header().Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 requests") {
+	if p := recorded(t, w, 429); w.Header().Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 requests") {
 		t.Errorf("%+v", p)
 	}
 	for _, target := range []string{"/healthz", "/readyz", "/metrics"} {

@@ -163,7 +163,7 @@ func TestStreamsAreBounded(t *testing.T) {
 		a.want(retry)
 		b.want(retry)
 		res, body, _ := ask(t, l, "/v1/events")
-		if p := problemOf(t, res, body, 503); res.Header.Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 streams") {
+		if p := problemOf(t, res, body, 429); res.Header.Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 streams") {
 			t.Errorf("%+v", p)
 		}
 		if res, body, _ := ask(t, l, "/v1/policy"); res.StatusCode != 200 {

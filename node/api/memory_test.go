@@ -269,7 +269,7 @@ func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 			var refused atomic.Int64
 			for range requests {
 				go func() {
-					if (visitor{peer: testfed.Key("agent-" + agent)}).recalled(s, `{}`) == "503" {
+					if (visitor{peer: testfed.Key("agent-" + agent)}).recalled(s, `{}`) == "429" {
 						refused.Add(1)
 					}
 				}()

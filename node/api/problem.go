@@ -31,9 +31,9 @@ func failf(status int, format string, args ...any) *failure {
 	return &failure{Problem: wire.Problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Detail: fmt.Sprintf(format, args...)}}
 }
 
-// busyf returns a failure that the client can repeat after a second.
+// busyf returns the failure of a node that is at a limit. The client can repeat the request after a second.
 func busyf(format string, args ...any) *failure {
-	f := failf(http.StatusServiceUnavailable, format, args...)
+	f := failf(http.StatusTooManyRequests, format, args...)
 	f.retryAfter = time.Second
 	return f
 }

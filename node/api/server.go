@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/words"
@@ -146,7 +147,9 @@ func (s *Server) ready(r *http.Request, _ args) (*reply, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
 	defer cancel()
 	if err := s.backend.Ready(ctx); err != nil {
-		return nil, busyf("This node is not ready: %v", err)
+		notReady := failf(http.StatusServiceUnavailable, "This node is not ready: %v", err)
+		notReady.retryAfter = time.Second
+		return nil, notReady
 	}
 	return jsonReply(health{"ready"}, nil)
 }

@@ -125,14 +125,14 @@ func TestNoSenderUsesUpASharedLimit(t *testing.T) {
 					expect("a site within its share", "2001:db8::1", c.probe, http.StatusOK)
 					clients.send(fmt.Sprint("2001:db8::", i), c.hold)
 				}
-				expect("a site that holds a quarter", "2001:db8::1", c.probe, http.StatusServiceUnavailable)
+				expect("a site that holds a quarter", "2001:db8::1", c.probe, http.StatusTooManyRequests)
 				expect("another address", "192.0.2.1", c.probe, http.StatusOK)
 
 				for i := range places {
 					clients.send(fmt.Sprint("198.51.100.", i), c.hold)
 				}
 				unknown := testfed.Key("unknown")
-				expect("an unknown key", "192.0.2.1", withKey(c.probe, unknown), http.StatusServiceUnavailable)
+				expect("an unknown key", "192.0.2.1", withKey(c.probe, unknown), http.StatusTooManyRequests)
 				expect("a reader", "2001:db8::1", withKey(c.probe, reader()), http.StatusOK)
 				expect("an agent", "2001:db8::1", withKey(c.probe, testfed.Key("agent-alice")), http.StatusOK)
 

@@ -350,7 +350,7 @@ func TestMemoryBudget(t *testing.T) {
 	<-entered
 	for range 3 {
 		w := call(s, "POST", "/v1/proofs", big)
-		recorded(t, w, 503)
+		recorded(t, w, 429)
 		if w.Header().Get("Retry-After") == "" {
 			t.Error("no Retry-After")
 		}

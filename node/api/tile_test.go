@@ -258,7 +258,7 @@ func TestBundlesBounded(t *testing.T) {
 		}()
 	}
 	for i := range 8 { // the others hang, so requests without room are refused
-		if status := <-answers; status != http.StatusServiceUnavailable {
+		if status := <-answers; status != http.StatusTooManyRequests {
 			t.Errorf("answer %d: %d", i, status)
 		}
 	}

@@ -186,7 +186,7 @@ func TestWaitsAreBounded(t *testing.T) {
 		go wait()
 		synctest.Wait()
 		res, body, _ := ask(t, l, "/v1/proofs/"+knownDigest+"?wait=attested")
-		if p := problemOf(t, res, body, 503); res.Header.Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 waits") {
+		if p := problemOf(t, res, body, 429); res.Header.Get("Retry-After") == "" || !strings.Contains(p.Detail, "2 waits") {
 			t.Errorf("%+v", p)
 		}
 		res, body, _ = ask(t, l, "/metrics")

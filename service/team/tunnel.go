@@ -109,7 +109,7 @@ func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Host, r.URL.Host = l.region, voter.String()
 	res, err := l.streams.RoundTrip(r)
-	if err != nil || res.StatusCode == http.StatusServiceUnavailable {
+	if err != nil || cannotServe(res) {
 		l.voters.Failed(voter)
 	}
 	if err != nil {
@@ -118,6 +118,12 @@ func (l *Link) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	res.Body = heldBody{res.Body, done}
 	return res, nil
+}
+
+// cannotServe reports whether another voter may do better. A 429 with a receipt is the decision of the whole region.
+func cannotServe(res *http.Response) bool {
+	busy := res.StatusCode == http.StatusTooManyRequests && res.Header.Get("Content-Type") == client.MediaProblem
+	return busy || res.StatusCode == http.StatusServiceUnavailable
 }
 
 // heldBody keeps the connection open until the response has been read.

@@ -1,0 +1,76 @@
+package follow
+
+import "time"
+
+const (
+	pacePeriod = 2 * time.Second // of one measurement
+	paceMin    = 100             // entries a second that a region may commit whatever the others send
+	busyShare  = 1.0 / 3         // of the turns' time; copies that use less leave the region without a limit
+	workBytes  = 4 << 10         // count as one more entry, so that large entries do not make this node look slow
+)
+
+// Pace returns how many entries a second this region should commit at most, or 0 if there is no limit. Each 4 KiB
+// count as one more entry.
+//
+// Every region executes the entries of all others, so together they must not commit more than one node can execute.
+// While its copies keep this node busy, it divides its own speed equally among the regions that write, its own
+// included. An equally fast node does not copy its own ledger, so it has one share left to catch up with.
+//
+// Only work that this node has done counts. The lag of a copy would be a worse signal: a peer can claim any lag, and
+// the region that writes most sees the least.
+func (s *Copies) Pace() float64 {
+	t := s.turns
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	t.endPeriodIfDue()
+	return t.pace
+}
+
+// usage is what the copies did in one period.
+type usage struct {
+	since   time.Time
+	busy    time.Duration   // sum of all turns
+	work    float64         // executed entries; see workBytes
+	writers map[string]bool // the regions of those entries
+}
+
+func newUsage() usage {
+	return usage{since: time.Now(), writers: map[string]bool{}}
+}
+
+// pace computes the result of [Copies.Pace] for a node on which this number of turns can run at once.
+func (u *usage) pace(places int) float64 {
+	seconds := time.Since(u.since).Seconds()
+	busySeconds := u.busy.Seconds() / float64(places)
+
+	hasRoom := busySeconds < busyShare*seconds
+	tooFewToMeasure := u.work < paceMin*seconds // one stall of the disk would decide
+	if hasRoom || tooFewToMeasure {
+		return 0
+	}
+
+	speed := u.work / busySeconds
+	return max(paceMin, speed/float64(len(u.writers)+1))
+}
+
+// record adds a turn to the current period.
+func (t *turns) record(region string, executed [][]byte, took time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	t.usage.busy += took
+	if len(executed) > 0 {
+		t.usage.work += float64(len(executed)) + float64(entryBytes(executed))/workBytes
+		t.usage.writers[region] = true
+	}
+	t.endPeriodIfDue()
+}
+
+// endPeriodIfDue renews the pace once in each period. The caller must hold mu.
+func (t *turns) endPeriodIfDue() {
+	if time.Since(t.usage.since) >= pacePeriod {
+		t.pace = t.usage.pace(cap(t.places))
+		t.usage = newUsage()
+	}
+}

@@ -1,0 +1,65 @@
+package submit
+
+import (
+	"errors"
+	"time"
+
+	"github.com/bizra/bizra/consensus/region"
+)
+
+// While [Config.Pace] sets a limit, the leader pauses between Raft entries, and admits only what it can commit soon.
+const (
+	pacedQueue    = 2 * time.Second // the admitted proofs take about this long
+	pacedBurst    = time.Second     // a region that was idle may use this much time at once
+	pacedPauseMax = 5 * time.Second // so that proofs which were admitted before the limit do not stall the region
+)
+
+var errPaced = errors.New("the region takes fewer proofs while it is busy executing the ledgers of other regions")
+
+// pace returns the [cost] that this node may commit in a second, or 0 if there is no limit.
+func (q *Queue) pace() float64 {
+	if q.cfg.Pace == nil || !q.leading() {
+		return 0
+	}
+	return q.cfg.Pace()
+}
+
+// pacedRefusal returns an error if the queue, or a source's share of it, is full at this pace. The size of the new
+// submission does not count, or a large one would never be admitted. The caller must hold mu.
+func (q *Queue) pacedRefusal(s *source, pace float64) error {
+	if pace == 0 {
+		return nil
+	}
+
+	room := pace * pacedQueue.Seconds()
+	queued := float64(q.proofs + q.bytes/costBytes)
+	ofSource := float64(s.proofs + s.bytes/costBytes)
+	if queued < room && ofSource < room/sourceShare {
+		return nil
+	}
+	return &region.OverloadedError{Cause: errPaced, RetryAfter: overloadedRetryAfter}
+}
+
+// chargePace delays the next Raft entry because a proof became a ledger entry. Other proofs are free: no other region
+// executes them, and a stranger can send them. The caller must hold mu.
+func (q *Queue) chargePace(p proof, pace float64) {
+	if pace == 0 {
+		return
+	}
+
+	now := time.Now()
+	seconds := cost(p.of.envelopes[p.at].Canonical()) / pace
+	pause := max(q.pausedUntil.Sub(now), -pacedBurst) + time.Duration(seconds*float64(time.Second))
+	q.pausedUntil = now.Add(min(pause, pacedPauseMax))
+}
+
+// awaitPace waits until the next Raft entry may be proposed, or the queue is closed.
+func (q *Queue) awaitPace() {
+	q.mu.Lock()
+	pause := time.Until(q.pausedUntil)
+	q.mu.Unlock()
+
+	if pause > 0 {
+		q.sleep(q.ctx, pause)
+	}
+}
