@@ -146,6 +146,7 @@ func (n *Node) startActivity() (*activity.Index, error) {
 	if x == nil {
 		return nil, nil //nolint:nilnil // the index is disabled
 	}
+	n.activity.Store(x)
 	var work sync.WaitGroup
 	n.closers.Add(func() error { work.Wait(); return nil }) // n.ctx has ended by then
 	work.Go(func() {

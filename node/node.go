@@ -42,6 +42,7 @@ import (
 	"github.com/bizra/bizra/node/status"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/activity"
 )
 
 // Node is a running node.
@@ -90,9 +91,10 @@ type Node struct {
 	versions     voters.Versions
 	chooser      *amend.Driver
 
-	region atomic.Pointer[region.Region] // nil on a member
-	member member.Member                 // has no state on a voter
-	copies atomic.Pointer[follow.Copies] // nil on a member, and if there are no other regions
+	region   atomic.Pointer[region.Region]  // nil on a member
+	member   member.Member                  // has no state on a voter
+	copies   atomic.Pointer[follow.Copies]  // nil on a member, and if there are no other regions
+	activity atomic.Pointer[activity.Index] // nil without an index of calls
 
 	starting   sync.Mutex // held while Raft starts, so that closeReplica can wait for it
 	mu         sync.Mutex

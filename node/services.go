@@ -41,7 +41,7 @@ func (n *Node) startServices() (err error) {
 	n.closers.Add(follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
 		Copy: n.copySource, Metrics: n.registry, Logger: n.log}).Close)
 	n.queue = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.roster.OtherVoters, Recorded: n.firstReceipt,
-		Committed: n.metrics.Committed, Overloaded: n.metrics.Overloaded, Appended: n.metrics.Appended, Traces: n.traces, Permit: n.permit(),
+		Committed: n.metrics.Committed, Overloaded: n.metrics.Overloaded, Appended: n.onAppended, Traces: n.traces, Permit: n.permit(),
 		Pace: n.pace})
 	n.closers.Add(n.queue.Close)
 	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.roster.OtherVoters,
@@ -52,6 +52,16 @@ func (n *Node) startServices() (err error) {
 	}
 	n.closers.Add(n.closeReplica)
 	return nil
+}
+
+// onAppended implements submit.Config.Appended.
+func (n *Node) onAppended(proof *pci.Envelope, receipt *fsm.Receipt) {
+	n.metrics.Appended(proof, receipt)
+
+	index := n.activity.Load()
+	if index != nil {
+		index.Offer(proof, receipt)
+	}
 }
 
 // permit returns the check of roles for proofs that come over libp2p without HTTP, or nil if the node has no tokens.

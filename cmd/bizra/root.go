@@ -7,6 +7,7 @@ import (
 	"io"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -16,6 +17,7 @@ import (
 	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/backup"
+	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
@@ -60,6 +62,12 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 	root.SetIn(in)
 	root.SetOut(&screen{to: out})
 	root.SetErr(&screen{to: errOut})
+
+	var lagNoted sync.Once // a command may search many times
+	ctx = client.OnIndexLag(ctx, func(lag client.IndexLag) {
+		lagNoted.Do(func() { note(root, "%v", lag) })
+	})
+
 	cmd, err := root.ExecuteContextC(ctx)
 	err = explainedToOperator(cmd, explained(cmd, err))
 	errOut = root.ErrOrStderr()

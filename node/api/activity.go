@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
@@ -46,16 +47,13 @@ func (s *Server) fromIndex(r *http.Request, read func(ctx context.Context, attes
 	return s.withIndex(r, func(ctx context.Context, _ view, attested int64) (any, error) { return read(ctx, attested) })
 }
 
-// withIndex calls read when the index has all entries of the view.
+// withIndex calls read to search the index. If that lacks entries of the view, the reply says so.
 func (s *Server) withIndex(r *http.Request, read func(ctx context.Context, v view, attested int64) (any, error)) (*reply, error) {
 	if s.cfg.Activity == nil {
 		return nil, failf(http.StatusNotFound, "This node has no index of calls and entries: it was started with --activity=false, or its log says why. Ask another node of the region.")
 	}
 	return s.workView(r.Context(), Stale, func(ctx context.Context, v view) (*reply, error) {
-		err := s.cfg.Activity.UpTo(ctx, v.size)
-		if b, ok := errors.AsType[*activity.Behind](err); ok {
-			return nil, &Unavailable{Reason: b.Error(), RetryAfter: indexPause, Err: err}
-		}
+		lag, err := s.awaitIndex(ctx, v)
 		if err != nil {
 			return nil, err
 		}
@@ -68,6 +66,10 @@ func (s *Server) withIndex(r *http.Request, read func(ctx context.Context, v vie
 		}
 		x, err := read(ctx, v, size)
 		switch {
+		case errors.Is(err, activity.ErrNotFound) && lag != nil:
+			missing := failf(http.StatusNotFound, "The index does not have this, or not yet. %v Ask again later.", lag)
+			missing.header = lagHeaders(lag)
+			err = missing
 		case errors.Is(err, activity.ErrNotFound):
 			err = errors.Join(fsm.ErrNotFound, err)
 		case errors.Is(err, activity.ErrSlow):
@@ -75,8 +77,49 @@ func (s *Server) withIndex(r *http.Request, read func(ctx context.Context, v vie
 		case errors.Is(err, activity.ErrDamaged):
 			err = &Unavailable{Reason: activity.ErrDamaged.Error(), RetryAfter: indexPause, Err: err}
 		}
-		return jsonReply(x, err)
+		if err != nil {
+			return nil, err
+		}
+		return indexReply(x, lag)
 	})
+}
+
+// awaitIndex waits briefly for the index to reach a view. It returns what the index still lacks, or nil.
+func (s *Server) awaitIndex(ctx context.Context, v view) (*wire.IndexLag, error) {
+	indexed, err := s.cfg.Activity.Await(ctx, v.size)
+	if err != nil || indexed >= v.size {
+		return nil, err
+	}
+
+	oldestMissing, err := v.Entry(indexed)
+	if err != nil {
+		return nil, err
+	}
+	age := time.Now().UnixMilli() - oldestMissing.ClockMillis()
+	return &wire.IndexLag{Entries: v.size - indexed, AgeMillis: max(age, 0)}, nil
+}
+
+// indexReply returns the reply with an answer from the index. lag may be nil.
+func indexReply(answer any, lag *wire.IndexLag) (*reply, error) {
+	switch list := answer.(type) {
+	case *wire.Activity:
+		list.Behind = lag
+	case *wire.Entries:
+		list.Behind = lag
+	}
+
+	rep, err := jsonReply(answer, nil)
+	if err == nil && lag != nil {
+		rep.header = lagHeaders(lag)
+	}
+	return rep, err
+}
+
+func lagHeaders(lag *wire.IndexLag) map[string]string {
+	return map[string]string{
+		wire.HeaderIndexBehind: strconv.FormatInt(lag.Entries, 10),
+		wire.HeaderIndexAge:    strconv.FormatInt(lag.AgeMillis, 10),
+	}
 }
 
 const indexPause = 5 * time.Second // pause for a client while the index is being rebuilt

@@ -1,15 +1,18 @@
 package api_test
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -72,4 +75,58 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 			t.Errorf("GET %s: %d, %s; want %d and %q", c.target, w.Code, w.Body, c.status, c.says)
 		}
 	}
+}
+
+// TestAnIndexThatIsBehindAnswers asks an index that reads nothing, and then one that follows the ledger.
+func TestAnIndexThatIsBehindAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, ids := markedRegion(t)
+		stuck, err := activity.Open(t.Context(), filepath.Join(t.TempDir(), "x.db"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stuck.Close()
+		first, err := fsm.Query(r.Machine, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) })
+		if err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(time.Until(time.UnixMilli(first.ClockMillis()).Add(time.Hour)))
+
+		behind, _ := newServer(t, &fake{region: r}, api.Config{Activity: stuck, OpenEntries: true})
+		current, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), OpenEntries: true})
+		missing := fmt.Sprint(r.Machine.Size())
+		for _, c := range []struct {
+			target string
+			status int
+			says   string
+		}{
+			{"/v1/activity", 200, `"behind":{"entries":` + missing + `,"age_ms":3603000}`},
+			{"/v1/entries", 200, `"behind":`},
+			{"/v1/activity/agents", 200, ""},
+			{"/v1/activity/counts", 200, ""},
+			{"/v1/activity/scores", 200, ""},
+			{"/v1/activity/models", 200, ""},
+			{"/v1/entries/counts", 200, ""},
+			{"/v1/entries/sessions", 200, ""},
+			{"/v1/activity/" + ids[4], 404, "not yet"},
+			{"/v1/sessions/alice/trace", 404, "not yet"},
+			{"/ledger", 200, "This answer is 1h"},
+			{"/approvals", 200, "This answer is 1h"},
+			{"/sessions/alice", 404, "This answer is 1h"},
+		} {
+			w := call(behind, "GET", c.target, "")
+			if w.Code != c.status || !strings.Contains(w.Body.String(), c.says) {
+				t.Errorf("GET %s: %d, %s; want %d and %q", c.target, w.Code, w.Body, c.status, c.says)
+			}
+			if strings.HasPrefix(c.target, "/v1/") && w.Header().Get(wire.HeaderIndexBehind) != missing {
+				t.Errorf("GET %s has the headers %v, want %s missing entries", c.target, w.Header(), missing)
+			}
+
+			w = call(current, "GET", c.target, "")
+			saysOld := w.Header().Get(wire.HeaderIndexBehind) != "" || strings.Contains(w.Body.String(), "This answer")
+			if w.Code != 200 || saysOld {
+				t.Errorf("GET %s with a current index: %d, %v, %s", c.target, w.Code, w.Header(), w.Body)
+			}
+		}
+	})
 }

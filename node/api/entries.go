@@ -105,7 +105,7 @@ func (s *Server) entries(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 		indexes, err := s.cfg.Activity.Entries(ctx, q)
-		page, reasons := wire.Entries{Entries: []wire.Entry{}}, 0
+		page, reasons := &wire.Entries{Entries: []wire.Entry{}}, 0
 		if len(indexes) > a.limit() {
 			if page.Next, indexes = indexes[a.limit()], indexes[:a.limit()]; !q.OldestFirst {
 				page.Next++

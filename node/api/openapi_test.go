@@ -89,7 +89,7 @@ const about = `Submit proofs to a region, read its record, and follow what happe
 
 Any node of the region answers. HEAD works wherever GET does. An unknown query parameter is an error. Later versions may add members to an answer: ignore those that you do not know.
 
-An answer has the header ` + "`X-Request-Id`" + `, and ` + "`X-Bizra-Applied`" + ` if it shows the state: the number of ledger entries that it is based on. Errors are problem documents (RFC 9457). After 429 and 503, send the same request again when ` + "`Retry-After`" + ` says.`
+An answer has the header ` + "`X-Request-Id`" + `, and ` + "`X-Bizra-Applied`" + ` if it shows the state: the number of ledger entries that it is based on. An answer from an index that is behind has ` + "`X-Bizra-Index-Behind` (entries) and `X-Bizra-Index-Age-Ms`" + `. Errors are problem documents (RFC 9457). After 429 and 503, send the same request again when ` + "`Retry-After`" + ` says.`
 
 // describe writes the OpenAPI document of the routes.
 func describe(t *testing.T, sections []section) object {

@@ -21,6 +21,7 @@ import (
 	"net/http"
 	"path"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/internal/words"
@@ -207,6 +208,7 @@ type frame struct {
 	Waiting                     int
 	SignedIn                    bool
 	Problems                    []Problem
+	Behind                      *client.IndexLag // nil unless the page shows an old answer of the index
 	Data                        any
 }
 
@@ -271,6 +273,9 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request, v view) {
 
 // render returns the page. If the view fails, it returns a page with the error.
 func (h *Handler) render(r *http.Request, v view) (text []byte, status int) {
+	var behind atomic.Pointer[client.IndexLag]
+	r = r.WithContext(client.OnIndexLag(r.Context(), func(lag client.IndexLag) { behind.CompareAndSwap(nil, &lag) }))
+
 	q, err := h.newRequest(r)
 	var c *content
 	if err == nil {
@@ -289,6 +294,7 @@ func (h *Handler) render(r *http.Request, v view) (text []byte, status int) {
 			f.Place = q.state.Region
 		}
 	}
+	f.Behind = behind.Load()
 	var b bytes.Buffer
 	if err := h.pages[c.page].ExecuteTemplate(&b, "page", f); err != nil {
 		h.cfg.Log.Error("a page could not be written", "path", r.URL.Path, "error", err)

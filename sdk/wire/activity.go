@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
@@ -83,6 +84,27 @@ type Call struct {
 type Activity struct {
 	Calls []Call `json:"calls"`
 	Next  int64  `json:"next,omitempty"` // the `before` of the next page; 0 on the last
+
+	Behind *IndexLag `json:"behind,omitempty"` // set if the index lacks the newest entries
+}
+
+// IndexLag says how old an answer from a node's index is.
+type IndexLag struct {
+	Entries   int64 `json:"entries"` // how many of the ledger's newest entries the answer may lack
+	AgeMillis int64 `json:"age_ms"`  // how long ago the oldest of them was recorded
+}
+
+// Every answer from an index that is behind has its [IndexLag] in these headers.
+const (
+	HeaderIndexBehind = "X-Bizra-Index-Behind"
+	HeaderIndexAge    = "X-Bizra-Index-Age-Ms"
+)
+
+// String returns a sentence for people.
+func (l IndexLag) String() string {
+	age := time.Duration(l.AgeMillis) * time.Millisecond
+	return fmt.Sprintf("This answer is %v old: the node's index still lacks the newest %d of the ledger's entries.",
+		age.Round(time.Second), l.Entries)
 }
 
 // AgentCalls counts the calls of one agent that a query selects.

@@ -123,6 +123,8 @@ type Sent struct {
 type Entries struct {
 	Entries []Entry `json:"entries"`
 	Next    int64   `json:"next,omitempty"` // the `before` of the next page, or its `from` if the oldest come first; 0 on the last
+
+	Behind *IndexLag `json:"behind,omitempty"` // set if the index lacks the newest entries
 }
 
 // The values of [EntryQuery.Outcome].

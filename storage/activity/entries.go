@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
+	"slices"
 	"strings"
 	"time"
 
@@ -75,7 +76,11 @@ func (w *Writer) addEntries(list []wire.Entry) {
 		if groups[group{"", "", e.Action, gate}] == nil {
 			w.exec(`INSERT OR IGNORE INTO classes (action, gate) VALUES (?, ?)`, e.Action, gate)
 		}
-		for scope := range map[[2]string]bool{{}: true, {e.AgentID, ""}: true, {"", e.Session}: true, {e.AgentID, e.Session}: true} {
+		scopes := [][2]string{{}, {e.AgentID, ""}, {"", e.Session}, {e.AgentID, e.Session}}
+		for n, scope := range scopes {
+			if slices.Contains(scopes[:n], scope) { // the entry has no agent or no session
+				continue
+			}
 			g := group{scope[0], scope[1], e.Action, gate}
 			groups[g] = append(groups[g], e.Index)
 		}
@@ -95,7 +100,9 @@ func (w *Writer) addEntries(list []wire.Entry) {
 	}
 	for g, indexes := range groups {
 		array, _ := json.Marshal(indexes) //nolint:errchkjson // numbers
-		w.exec(`INSERT INTO entries SELECT ?, class, value FROM classes, json_each(?) WHERE action = ? AND gate = ?`, scopeOf(g.agent, g.session), string(array), g.action, g.gate)
+		// OR FAIL spares SQLite a journal for the statement. An error rolls back the whole transaction anyway.
+		w.exec(`INSERT OR FAIL INTO entries SELECT ?, class, value FROM classes, json_each(?) WHERE action = ? AND gate = ?`,
+			scopeOf(g.agent, g.session), string(array), g.action, g.gate)
 	}
 	for c, n := range counts {
 		w.exec(`INSERT INTO gates VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET n = n + excluded.n`, c.slot, c.gate, n)

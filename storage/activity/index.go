@@ -20,6 +20,7 @@ import (
 	"modernc.org/sqlite" // also the driver
 	sqlite3 "modernc.org/sqlite/lib"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -30,6 +31,10 @@ const (
 	searchWithin = 5 * time.Second
 	readerAge    = time.Minute // a connection is then opened again, in case the file was replaced
 )
+
+// writerSettings keep the pages of a large transaction in memory (16 MiB), and let several transactions share a
+// checkpoint. With SQLite's defaults, the last page of each active session is written several times for each batch.
+const writerSettings = `PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY; PRAGMA wal_autocheckpoint = 8192`
 
 // The tables. words is a full-text index. It has the words of a call, and one token for each of its facets.
 // So for every combination of filters, SQLite can read the calls in order of time and stop at the end of the page.
@@ -82,6 +87,8 @@ type Index struct {
 	wanted     chan struct{} // closed when somebody needs the index
 	awaited    chan struct{} // ends the pause of [Index.Follow], because a request waits
 
+	offers offers
+
 	mu      sync.Mutex
 	changed chan struct{} // closed by the next change
 }
@@ -89,6 +96,7 @@ type Index struct {
 // Open opens the index in a file. It creates a new one if the file is missing, damaged or of another version.
 func Open(ctx context.Context, path string) (*Index, error) {
 	x := &Index{path: path, wanted: make(chan struct{}), awaited: make(chan struct{}, 1), changed: make(chan struct{})}
+	x.offers.byIndex = map[int64]*fsm.Entry{}
 	x.want = sync.OnceFunc(func() { close(x.wanted) })
 	var err error
 	if x.db, err = sql.Open("sqlite", "file:"+strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(path)+
@@ -155,6 +163,9 @@ func (x *Index) connect(ctx context.Context) error {
 	}
 	x.file.Store(&info)
 	if x.write, err = x.db.Conn(ctx); err != nil {
+		return err
+	}
+	if _, err := x.write.ExecContext(ctx, writerSettings); err != nil {
 		return err
 	}
 	return x.transact(ctx, func() error {

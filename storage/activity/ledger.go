@@ -23,8 +23,9 @@ import (
 
 const (
 	placeLedger    = "ledger"
-	entriesAtATime = 500                    // in one transaction
-	followPause    = 200 * time.Millisecond // between transactions, so that each has many entries when the ledger is busy
+	entriesAtATime = 4000                   // in one transaction
+	bytesAtATime   = 8 << 20                // of those entries
+	followPause    = 500 * time.Millisecond // between transactions, so that each has many entries when the ledger is busy
 	retryAfter     = time.Second
 )
 
@@ -38,7 +39,7 @@ type Ledger interface {
 
 // Follow adds new ledger entries to the index until the context ends. It calls failed with each error, and tries again.
 //
-// An index that nobody uses costs nothing: Follow only starts reading after the first call of [Index.Want] or [Index.UpTo].
+// An index that nobody uses costs nothing: Follow only starts reading after the first call of [Index.Want] or [Index.Await].
 // After a restart, it continues at once.
 func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 	if err := x.Write(ctx, func(w *Writer) error {
@@ -94,35 +95,35 @@ func (x *Index) Want(ctx context.Context) error {
 	})
 }
 
-// Behind is the error of [Index.UpTo] if the index is far behind.
-type Behind struct{ Entries, Size int64 }
+// A search waits for the index only briefly, and only if the index can catch up in that time.
+const (
+	awaitedMax  = 20_000 // entries
+	awaitWithin = 3 * time.Second
+)
 
-func (b *Behind) Error() string {
-	return fmt.Sprintf("the index is being built: it has %d of %d entries", b.Entries, b.Size)
-}
-
-const awaitedMax = 20_000 // entries; they take a few seconds
-
-// UpTo waits until the index has the first size entries of the ledger. If many are missing, it returns [*Behind] at once.
-func (x *Index) UpTo(ctx context.Context, size int64) error {
+// Await gives the index a moment to reach the first size entries of the ledger, so that a search sees what was just
+// written. It returns the number of entries that the index has then, which may be fewer.
+func (x *Index) Await(ctx context.Context, size int64) (int64, error) {
 	x.want()
 	if err := x.renew(ctx); err != nil {
-		return err
+		return 0, err
 	}
+
+	timeout := time.After(awaitWithin)
 	for {
 		changed := x.Changed()
 		has := x.entries.Load()
-		switch {
-		case has >= size:
-			return nil
-		case size-has > awaitedMax:
-			return &Behind{has, size}
+		if has >= size || size-has > awaitedMax {
+			return has, nil
 		}
+
 		periodic.Wake(x.awaited)
 		select {
 		case <-changed:
+		case <-timeout:
+			return x.entries.Load(), nil
 		case <-ctx.Done():
-			return fmt.Errorf("%w: %w", &Behind{has, size}, ctx.Err())
+			return 0, ctx.Err()
 		}
 	}
 }
@@ -162,14 +163,20 @@ func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, m
 		if next, err = w.next(v, size); err != nil {
 			return err
 		}
-		to := min(size, next+entriesAtATime)
-		if more = to < size; next == to {
+		if next == size {
 			return nil
 		}
-		if err := w.entries(v, next, to); err != nil {
+
+		batch, err := x.readBatch(v, next, size)
+		if err != nil {
 			return err
 		}
-		next = to
+		if err := w.entries(v, batch); err != nil {
+			return err
+		}
+
+		next += int64(len(batch))
+		more = next < size
 		sum, err := sumOf(v, next-1)
 		if err != nil {
 			return err
@@ -184,7 +191,7 @@ func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, m
 		x.generation.Store(generations.ID())
 	}
 	x.entries.Store(next)
-	x.signal() // for UpTo, which may have checked before
+	x.signal() // for Await, which may have checked before
 	return next, more, nil
 }
 
@@ -211,22 +218,49 @@ func sumOf(v *fsm.View, index int64) (string, error) {
 	return hex.EncodeToString(sum[:]), err
 }
 
-// entries adds the entries from one index to before another. It reads one entry ahead, so that a call can take its result with it.
-func (w *Writer) entries(v *fsm.View, from, to int64) (err error) {
-	keys := make([]wire.Entry, 0, to-from)
-	for index := from; index <= to; index++ {
-		e := w.following
-		if w.following = nil; index < to {
-			if w.following, err = v.Entry(index); err != nil {
-				return err
-			}
-			keys = append(keys, Keys(w.following))
-			w.addProgress(w.following, keys[len(keys)-1])
-			w.addModel(w.following, &keys[len(keys)-1])
+// readBatch returns the entries for one transaction, from an index on.
+func (x *Index) readBatch(v *fsm.View, from, size int64) ([]*fsm.Entry, error) {
+	var batch []*fsm.Entry
+	ledger := v.Ledger()
+	end := min(size, from+entriesAtATime)
+	bytes := 0
+
+	for index := from; index < end && bytes < bytesAtATime; index++ {
+		raw, err := ledger.Entry(index)
+		if err != nil {
+			return nil, err
 		}
-		if e == nil {
-			continue
+		e, err := x.offers.decode(index, raw)
+		if err != nil {
+			return nil, fmt.Errorf("entry %d: %w", index, err)
 		}
+
+		batch = append(batch, e)
+		bytes += len(raw)
+	}
+
+	x.offers.dropBefore(from + int64(len(batch)))
+	return batch, nil
+}
+
+// entries adds consecutive entries of the ledger.
+func (w *Writer) entries(v *fsm.View, batch []*fsm.Entry) error {
+	w.one(&w.hasLog, `SELECT EXISTS (SELECT 1 FROM calls WHERE record IS NOT NULL)`)
+	w.owners = map[string]string{}
+
+	// Backward, so that the first result wins if several build on one head.
+	w.results = map[string]*fsm.Entry{}
+	for _, e := range slices.Backward(batch) {
+		if isResult(e) {
+			w.results[e.Envelope.Payload.StateHash] = e
+		}
+	}
+
+	keys := make([]wire.Entry, len(batch))
+	for i, e := range batch {
+		keys[i] = Keys(e)
+		w.addProgress(e, keys[i])
+		w.addModel(e, &keys[i])
 		if err := w.entry(v, e); err != nil {
 			return fmt.Errorf("entry %d: %w", e.Index, err)
 		}
@@ -235,9 +269,20 @@ func (w *Writer) entries(v *fsm.View, from, to int64) (err error) {
 	return w.err
 }
 
+// result adds the result in an entry to its call, unless the call has taken it already.
+func (w *Writer) result(e *fsm.Entry) error {
+	head := e.Envelope.Payload.StateHash
+	if w.results[head] != e {
+		return nil
+	}
+
+	call := w.find(`WHERE head = ?`, short(head))
+	return w.Change(call, func(r *Row) { r.addResult(e) })
+}
+
 // isResult reports whether an entry has the result of a call.
 func isResult(e *fsm.Entry) bool {
-	if e == nil || e.Envelope == nil || e.Outcome.Code != pci.Success || e.Envelope.Payload.Action != "session.transition" {
+	if e.Envelope == nil || e.Outcome.Code != pci.Success || e.Envelope.Payload.Action != "session.transition" {
 		return false
 	}
 	to, _ := session.ParseState(text(e.Envelope.Payload.Data, "to"))
@@ -272,7 +317,7 @@ func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
 		return w.call(v, e, to)
 	case e.Outcome.Code != pci.Success:
 	case isResult(e):
-		return w.Change(w.find(`WHERE head = ?`, short(e.Envelope.Payload.StateHash)), func(r *Row) { r.addResult(e) })
+		return w.result(e)
 	case action == fsm.ActionFederationAdopt:
 		return w.newRules(e, e.Envelope.Sender.AgentID, number(data, "version"))
 	case action == fsm.ActionRegionRecover:
@@ -286,7 +331,7 @@ func (w *Writer) entry(v *fsm.View, e *fsm.Entry) error {
 	case action == fsm.ActionApprovalGrant:
 		return w.Grant(text(data, "agent_id"), text(data, "call"), func(r *Row) {
 			r.Decision, r.Approver = wire.CallApproved, e.Envelope.Sender.AgentID
-			r.ApprovedBy = cmp.Or(ownerOf(v, r.Approver), r.ApprovedBy)
+			r.ApprovedBy = cmp.Or(w.ownerOf(v, r.Approver), r.ApprovedBy)
 		})
 	}
 	return nil
@@ -331,14 +376,18 @@ func (r *Row) setTimes(e *fsm.Entry, claim string) time.Time {
 }
 
 // ownerOf returns the owner of an agent, as an operator registered it, or "".
-func ownerOf(v *fsm.View, agentID string) string {
-	if agentID == "" {
-		return ""
+func (w *Writer) ownerOf(v *fsm.View, agentID string) string {
+	owner, known := w.owners[agentID]
+	if known || agentID == "" {
+		return owner
 	}
-	if a, err := v.Agent(agentID); err == nil && !a.SelfRegistered {
-		return a.Owner
+
+	agent, err := v.Agent(agentID)
+	if err == nil && !agent.SelfRegistered {
+		owner = agent.Owner
 	}
-	return ""
+	w.owners[agentID] = owner
+	return owner
 }
 
 // text returns a string member, which may be inside several objects. It returns "" if there is none.
@@ -353,12 +402,12 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 		Subagent: text(meta, "subagent_type"), Person: text(meta, "person"), Host: text(meta, "host"), Session: receipt.Session, Tool: text(data, "input", "tool"),
 		Command: text(data, "input", "command"), Effects: effect.Read(pci.ReadObject(data)), Result: text(meta, "result")}}
 	r.Tool, r.Session = cmp.Or(r.Tool, text(data, "operation")), cmp.Or(r.Session, text(data, "session"))
-	r.Person = cmp.Or(ownerOf(v, r.AgentID), r.Person) // the name in the proof is only the agent's claim
+	r.Person = cmp.Or(w.ownerOf(v, r.AgentID), r.Person) // the name in the proof is only the agent's claim
 	r.TookMillis, r.Line = number(meta, "took_ms"), LineKey(text(meta, "at"), text(meta, "log", "id"))
 	r.decide(&receipt, data, to)
 	r.addInference(e)
 	r.Command = cmp.Or(r.Command, words.ModelCommand(&r.Call))
-	r.ApprovedBy = ownerOf(v, r.Approver)
+	r.ApprovedBy = w.ownerOf(v, r.Approver)
 	r.Generation = w.generationOf(e)
 	at := r.setTimes(e, text(meta, "at"))
 	w.score(&receipt, at)
@@ -371,12 +420,19 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 			r.Used = text(data, "approval")
 		}
 	}
-	if mine := cmp.Or(w.FindProof(e.Index, r.Digest), w.otherHalf(r)); mine != nil { // the log of this machine was read first
-		return w.Change(mine, func(m *Row) { m.addProof(r) })
+
+	if w.hasLog {
+		logged := cmp.Or(w.FindProof(e.Index, r.Digest), w.otherHalf(r))
+		if logged != nil { // the log of this machine was read first
+			return w.Change(logged, func(m *Row) { m.addProof(r) })
+		}
 	}
-	if r.Head != "" && isResult(w.following) && w.following.Envelope.Payload.StateHash == r.Head { // usual in a chain; the row is written once
-		r.addResult(w.following)
-		w.following = nil
+
+	// Under load, most results are in the same batch as their calls. The row is then written only once.
+	result := w.results[r.Head]
+	if result != nil {
+		delete(w.results, r.Head)
+		r.addResult(result)
 	}
 	return w.Add(at, r)
 }

@@ -113,7 +113,7 @@ func TestCallsOfALedger(t *testing.T) {
 func TestResultsOfAChain(t *testing.T) {
 	_, c := startNode(t, testfed.Lenient)
 	var want []string
-	for s := range 2 { // more entries than one transaction takes
+	for s := range 2 {
 		r, err := c.OpenSession(t.Context(), fmt.Sprint("s", s), client.Sender{Key: testfed.Key("builder"), AgentID: "ada.builder"})
 		for i := 0; i < 130 && err == nil; i++ {
 			failed := i%10 == 9

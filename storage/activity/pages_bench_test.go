@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"path/filepath"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -65,11 +64,14 @@ func BenchmarkPages(b *testing.B) {
 	}
 	began, size := time.Now(), int64(0)
 	for size == 0 {
-		page, err := c.Entries(b.Context(), client.EntryQuery{Limit: 1}, "") // it waits while the index is being built
-		if err == nil {
-			size = page.Entries[0].Index + 1
-		} else if !strings.Contains(err.Error(), "being built") {
+		page, err := c.Entries(b.Context(), client.EntryQuery{Limit: 1}, "")
+		if err != nil {
 			b.Fatal(err)
+		}
+		if page.Behind == nil {
+			size = page.Entries[0].Index + 1
+		} else {
+			<-time.After(100 * time.Millisecond)
 		}
 	}
 	fmt.Fprintf(b.Output(), "the node indexed %d entries in %v; %s\n", size, time.Since(began).Round(time.Millisecond), indexBytes(b, n, size))

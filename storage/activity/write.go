@@ -59,8 +59,14 @@ type Writer struct {
 
 	progress map[string]*wire.Progress // of the sessions in this transaction
 
-	generations fsm.Generations // of the ledger that is being read
-	following   *fsm.Entry      // the entry after the one that is being added; nil at the end, or once it is used
+	lastNumber int64 // the greatest number of a call; 0 until it is read
+	lastRan    int64 // the same for [Row.Ran]
+
+	// The fields below are set while the ledger is read.
+	generations fsm.Generations
+	results     map[string]*fsm.Entry // results that no call has taken, by the head that they build on
+	owners      map[string]string     // by agent
+	hasLog      bool                  // some calls are from the log of this machine, so a proof may have a row already
 }
 
 type indexed struct{ facets, text string }
@@ -246,15 +252,36 @@ func (w *Writer) Add(at time.Time, r *Row) error {
 	if err != nil { // it is from the log of this machine
 		arrived = at
 	}
-	w.one(&r.Number, `SELECT max(?, coalesce((SELECT max(number) FROM calls), 0) + 1)`, Number(arrived))
-	for from := Number(at); ; from = max(from+numbersPerMilli, Number(arrived)) { // an agent can claim one millisecond for any number of calls
-		w.one(&r.Ran, `SELECT coalesce(max(ran) + 1, ?1) FROM calls WHERE ran >= ?1 AND ran < ?2`, from, from+numbersPerMilli)
-		if r.Ran < from+numbersPerMilli || w.err != nil {
-			break
-		}
+
+	if w.lastNumber == 0 {
+		w.one(&w.lastNumber, `SELECT coalesce(max(number), 0) FROM calls`)
+		w.one(&w.lastRan, `SELECT coalesce(max(ran), 0) FROM calls`)
 	}
+	r.Number = max(Number(arrived), w.lastNumber+1)
+	r.Ran = w.freeKey(at, arrived)
+	w.lastNumber = r.Number
+	w.lastRan = max(w.lastRan, r.Ran)
+
 	w.words[r.Ran] = indexedOf(&r.Call)
 	return w.save(r)
+}
+
+// freeKey returns an unused [Row.Ran] in the millisecond in which a call ran. An agent can claim one millisecond for
+// any number of calls. If that one is full, the search continues where the call arrived.
+func (w *Writer) freeKey(ran, arrived time.Time) int64 {
+	from := Number(ran)
+	for {
+		end := from + numbersPerMilli
+		key := max(from, w.lastRan+1)
+		if w.lastRan >= end { // only a call that is out of order needs a query
+			w.one(&key, `SELECT coalesce(max(ran) + 1, ?1) FROM calls WHERE ran >= ?1 AND ran < ?2`, from, end)
+		}
+		if key < end || w.err != nil {
+			return key
+		}
+
+		from = max(end, Number(arrived))
+	}
 }
 
 func (w *Writer) save(r *Row) error {

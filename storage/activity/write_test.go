@@ -4,6 +4,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // TestProofsOfOneLineAreNotScanned: otherwise an agent that names one line in all its proofs makes each of them slower than the last.
@@ -34,15 +36,24 @@ func TestEntriesAreNotScanned(t *testing.T) {
 	}
 }
 
-func TestAnIndexThatIsFarBehindSaysHowFarItHasGot(t *testing.T) {
-	x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer x.Close()
-	x.entries.Store(500)
-	if err := x.UpTo(t.Context(), 1_000_000); err == nil || !strings.Contains(err.Error(), "it has 500 of 1000000 entries") {
-		t.Errorf("the error is %v, want the progress", err)
+func TestASearchWaitsOnlyBriefly(t *testing.T) {
+	const has = 500
+	for missing, want := range map[int64]time.Duration{0: 0, 1: awaitWithin, awaitedMax: awaitWithin, awaitedMax + 1: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer x.Close()
+			x.entries.Store(has)
+
+			began := time.Now()
+			got, err := x.Await(t.Context(), has+missing)
+			took := time.Since(began)
+			if err != nil || got != has || took != want {
+				t.Errorf("%d missing: %d entries after %v (%v), want %d after %v", missing, got, took, err, has, want)
+			}
+		})
 	}
 }
 

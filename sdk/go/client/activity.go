@@ -2,8 +2,12 @@ package client
 
 import (
 	"context"
+	"net/http"
 	"net/url"
+	"strconv"
 	"time"
+
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // activityValues returns the query parameters for the HTTP API.
@@ -66,4 +70,23 @@ func (c *Calls) Models(ctx context.Context) (*Models, error) {
 
 func (c *Calls) inSteps(path string, since, until time.Time, step time.Duration) request {
 	return request{path: path, query: query("since", moment(since), "until", moment(until), "step", step.String()), token: c.token}
+}
+
+type indexLagKey struct{}
+
+// OnIndexLag returns a context whose requests call report if their answer comes from an index that is behind its
+// ledger. That includes counts, traces and [ErrNotFound]. A request calls report before it returns.
+func OnIndexLag(ctx context.Context, report func(IndexLag)) context.Context {
+	return context.WithValue(ctx, indexLagKey{}, report)
+}
+
+func reportIndexLag(ctx context.Context, header http.Header) {
+	report, wanted := ctx.Value(indexLagKey{}).(func(IndexLag))
+	entries, err := strconv.ParseInt(header.Get(wire.HeaderIndexBehind), 10, 64)
+	if !wanted || err != nil {
+		return
+	}
+
+	age, _ := strconv.ParseInt(header.Get(wire.HeaderIndexAge), 10, 64) // a node sends both headers or neither
+	report(IndexLag{Entries: entries, AgeMillis: age})
 }

@@ -47,6 +47,7 @@ func (c *Client) raw(ctx context.Context, what string, r request, media string) 
 	ans, err := c.do(ctx, r)
 	if err == nil {
 		c.seen.learn(&r, ans)
+		reportIndexLag(ctx, ans.header)
 		err = ans.expect(media)
 	}
 	if err != nil {

@@ -40,6 +40,7 @@ type (
 	DiskStatus         = wire.DiskStatus
 	DocumentStatus     = wire.DocumentStatus
 	Entries            = wire.Entries
+	IndexLag           = wire.IndexLag
 	Entry              = wire.Entry
 	EntryQuery         = wire.EntryQuery
 	EntryText          = wire.EntryText
