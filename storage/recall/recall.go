@@ -95,7 +95,7 @@ func (f *Follower) Run(ctx context.Context) {
 	}
 }
 
-// catchUp returns the index when it has the present ledger, which must have at least size entries, or nil if there is no memory.
+// catchUp returns the index when it has size entries (0: the present ledger), or nil if there is no memory.
 // It also waits for new texts in the scopes that allowed accepts, but not for those that are announced meanwhile.
 func (f *Follower) catchUp(ctx context.Context, size int64, allowed func(key string) bool) (*memory.Index, error) {
 	var patience time.Time
@@ -113,8 +113,11 @@ func (f *Follower) catchUp(ctx context.Context, size int64, allowed func(key str
 		if wait && patience.IsZero() {
 			patience = time.Now().Add(textGrace)
 		}
+
+		// A read needs only its own view. If it waited for later entries too, a busy ledger could hold it forever.
+		readsOn := more && (size == 0 || has < size)
 		switch {
-		case errors.Is(err, memory.ErrRestarted), err == nil && more:
+		case errors.Is(err, memory.ErrRestarted), err == nil && readsOn:
 		case err != nil || has >= size && (!wait || time.Now().After(patience)):
 			return x, err
 		default:
