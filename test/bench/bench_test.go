@@ -111,7 +111,7 @@ func TestAims(t *testing.T) {
 	at := func(rate float64) series { return series{Rounds: []measured{{Rate: rate}}} }
 	r := report{Loads: []*compared{
 		{load: load{Clients: 64, PerRequest: 1}, Etcd: at(500), Bizra: at(9000)},
-		{load: load{Clients: clientsMax, PerRequest: 1}, Etcd: at(400), Bizra: at(400)},
+		{load: load{Setup: setupPlain, Clients: clientsMax, PerRequest: 1}, Etcd: at(400), Bizra: at(400)},
 		{load: load{Clients: 64, PerRequest: 64}, Etcd: at(9000), Bizra: at(1250)},
 		{load: load{Clients: 16, PerRequest: 512, Chained: true}, Bizra: at(1100)},
 		{load: load{Clients: 1, PerRequest: 512, Chained: true}, Bizra: at(600)},
@@ -168,7 +168,8 @@ func TestSystems(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := bench{
-		options: options{etcd: true, tessera: true, comet: true},
+		options: options{etcd: true, tessera: true, comet: true, bound: true},
+		setup:   setupPlain,
 		region:  &region{agents: []client.Sender{{Key: key, AgentID: "alice"}}, known: client.Context{Region: "a", PolicyHash: "p"}},
 	}
 	for _, e := range b.entrants() {
@@ -227,29 +228,18 @@ func TestBoundVerifies(t *testing.T) {
 	}
 }
 
-// TestSubmitAgain checks that a proof is submitted again if the region does not decide, but not if it refuses.
-func TestSubmitAgain(t *testing.T) {
-	var asked atomic.Int32
-	status := http.StatusServiceUnavailable
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if asked.Add(1) == 3 {
-			fmt.Fprint(w, `{"code":0,"finality":"committed"}`)
-			return
-		}
-		w.WriteHeader(status)
-	}))
-	defer server.Close()
-	c, err := connect(strings.TrimPrefix(server.URL, "http://"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.conn.Close()
-	if _, err := c.submit(t.Context(), "application/json", []byte("{}")); err != nil || asked.Load() != 3 {
-		t.Errorf("%v after %d requests", err, asked.Load())
-	}
-	status = http.StatusForbidden
-	if _, err := c.submit(t.Context(), "application/json", []byte("{}")); err == nil || asked.Load() != 4 {
-		t.Errorf("a refusal passes: %v after %d requests", err, asked.Load())
+func TestPlot(t *testing.T) {
+	measuredAt := series{Rate: 1000, P50: 5}
+	r := report{Loads: []*compared{
+		{load: load{Setup: setupPlain, Clients: 64, PerRequest: 1}, Etcd: measuredAt, Bizra: measuredAt},
+		{load: load{Setup: setupPlain, Clients: 64, PerRequest: 64}, Etcd: measuredAt, Bizra: measuredAt},
+		{load: load{Setup: setupFollower, Clients: 64, PerRequest: 1}, Etcd: measuredAt, Bizra: measuredAt},
+	}}
+
+	// The fastest rate is at the right edge, and 5 ms are one of three decades above the bottom.
+	picture := r.plot()
+	if got := strings.Count(picture, `<circle cx="700" cy="253"`); got != 2 {
+		t.Errorf("the plot has %d points at 700, 253, want those of the first load:\n%s", got, picture)
 	}
 }
 
@@ -267,19 +257,19 @@ func TestOnlyGatedTransitionsCount(t *testing.T) {
 		"no budget":      {strings.Replace(gated, "validated", "computing", 1), "got no budget"},
 		"no entry":       {strings.Replace(gated, `"index":1,`, "", 1), "names no entry"},
 		"another proof":  {strings.Replace(gated, "DIGEST", "00", 1), "another proof"},
-		"no receipt":     {"", "receipt 2 of 2"},
+		"no receipt":     {"", "answer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			server := httptest.NewServer(taking(t, gated, c.second))
 			defer server.Close()
-			conn, err := connect(strings.TrimPrefix(server.URL, "http://"))
+			sdk, err := client.New(client.Config{URLs: []string{server.URL}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer conn.conn.Close()
+			defer sdk.Close()
 			ada, head := &workload.Agent{Signer: client.Sender{Key: key}}, strings.Repeat("a", 64)
 			for _, sessions := range []caller{{ada.Walk("s1", head), ada.Walk("s2", head)}, {ada.Walk("chained", head)}} {
-				err = sessions.step(t.Context(), conn, load{PerRequest: 2})
+				err = sessions.step(t.Context(), sdk, load{PerRequest: 2})
 				if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 					t.Errorf("%d sessions: error %v, want %q", len(sessions), err, c.want)
 				}
@@ -291,6 +281,7 @@ func TestOnlyGatedTransitionsCount(t *testing.T) {
 // taking answers the proofs of a request with these receipts, in which it replaces DIGEST.
 func taking(t *testing.T, receipts ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", client.MediaNDJSON)
 		for lines, i := bufio.NewScanner(r.Body), 0; lines.Scan(); i++ {
 			env, err := pci.Decode(lines.Bytes())
 			if err != nil {

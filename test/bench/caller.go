@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
-	"encoding/json"
-	"fmt"
 
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -16,19 +14,13 @@ type caller []*workload.Walk
 
 // step continues every session by a chain of steps, all in one request. It fails unless each receipt is that of an accepted transition
 // that FATE has judged. The steps are signed just before they are sent, as real clients do, because envelopes expire.
-func (c caller) step(ctx context.Context, conn *connection, l load) error {
+func (c caller) step(ctx context.Context, sdk *client.Client, l load) error {
 	_, err := workload.Continue(ctx, l.PerRequest/len(c), c, func(envelopes [][]byte) ([]client.ProofResult, error) {
-		answer, err := conn.submit(ctx, l.media(), bytes.Join(envelopes, []byte{'\n'}))
-		if err != nil {
-			return nil, err
+		if len(envelopes) > 1 {
+			return sdk.SubmitAll(ctx, envelopes)
 		}
-		receipts, results := json.NewDecoder(bytes.NewReader(answer)), make([]client.ProofResult, len(envelopes))
-		for i := range results {
-			if err := receipts.Decode(&results[i].Receipt); err != nil {
-				return nil, fmt.Errorf("read receipt %d of %d: %w: %.400s", i+1, len(results), err, answer)
-			}
-		}
-		return results, nil
+		r, err := sdk.Submit(ctx, envelopes[0])
+		return []client.ProofResult{{Receipt: r}}, err
 	})
 	return err
 }

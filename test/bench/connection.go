@@ -2,18 +2,14 @@ package main
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"time"
-
-	"github.com/bizra/bizra/internal/periodic"
 )
 
-// connection is a minimal HTTP/1.1 client. It saves processor time, because clients and servers share the processors.
+// connection is a minimal HTTP/1.1 client, for the servers that have no SDK.
 type connection struct {
 	conn    net.Conn
 	answers *bufio.Reader
@@ -23,7 +19,7 @@ type connection struct {
 func connect(address string) (*connection, error) {
 	c, err := net.DialTimeout("tcp", address, patience)
 	if err != nil {
-		return nil, fmt.Errorf("connect to the region: %w", err)
+		return nil, fmt.Errorf("connect to the server: %w", err)
 	}
 	return &connection{conn: c, answers: bufio.NewReader(c)}, nil
 }
@@ -52,20 +48,6 @@ func (c connections) close() {
 	}
 }
 
-// errAgain is returned if the region did not decide, for example because it has no leader.
-var errAgain = errors.New("the region has not decided")
-
-// submit submits proofs and returns the answer. It repeats the request while the region does not decide. On a very busy
-// machine, a region can lose its leader for a moment.
-func (c *connection) submit(ctx context.Context, media string, body []byte) ([]byte, error) {
-	for began := time.Now(); ; {
-		answer, err := c.post(media, body)
-		if !errors.Is(err, errAgain) || time.Since(began) > patience || periodic.Sleep(ctx, 50*time.Millisecond) != nil {
-			return answer, err
-		}
-	}
-}
-
 // post submits proofs once.
 func (c *connection) post(media string, body []byte) ([]byte, error) {
 	c.request = fmt.Appendf(c.request[:0], "POST /v1/proofs HTTP/1.1\r\nHost: localhost\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n", media, len(body))
@@ -81,11 +63,8 @@ func (c *connection) post(media string, body []byte) ([]byte, error) {
 	if err := errors.Join(err, res.Body.Close()); err != nil {
 		return nil, err
 	}
-	switch res.StatusCode {
-	case http.StatusOK:
+	if res.StatusCode == http.StatusOK {
 		return answer, nil
-	case http.StatusServiceUnavailable:
-		return nil, fmt.Errorf("%w: %.400s", errAgain, answer)
 	}
 	return nil, fmt.Errorf("%s: %.400s", res.Status, answer)
 }

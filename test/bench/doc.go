@@ -5,6 +5,8 @@
 // The region has the default constitution and gets session transitions. A run fails unless each counted proof was accepted
 // after FATE had judged it. The clients run on the same machine, and the region's clients sign while the time is measured.
 //
+// Clients of bizra and of etcd use the same number of instances of their Go SDKs, with default settings.
+//
 // Every system syncs each write before it acknowledges it. After each round, every server must have exactly the acknowledged
 // operations.
 //

@@ -17,8 +17,6 @@ import (
 const (
 	membersCount = 3
 	putBytes     = 512
-	// etcdConnectionsMax limits the connections that the clients share. etcd is fastest if several clients share a connection.
-	etcdConnectionsMax = 16
 )
 
 // memberCommand is this program's first argument if it runs as a member of etcd. etcd's own flags follow.
@@ -33,15 +31,16 @@ func beMember(args []string) error {
 // etcd is a cluster of processes.
 type etcd struct {
 	servers
-	conns  []*clientv3.Client // to the leader
+	conns  []*clientv3.Client // to the target
 	urls   []string           // of all members, for clients
-	leader string
+	setup  setup
+	target string // URL of the member that clients use
 	value  string
 }
 
 // startEtcd creates a cluster in a folder and waits until it has a leader.
-func startEtcd(ctx context.Context, dir string) (_ *etcd, err error) {
-	e := &etcd{value: string(bytes.Repeat([]byte{'v'}, putBytes))}
+func startEtcd(ctx context.Context, o options, s setup, dir string) (_ *etcd, err error) {
+	e := &etcd{setup: s, value: string(bytes.Repeat([]byte{'v'}, putBytes))}
 	defer func() {
 		if err != nil {
 			e.close()
@@ -52,7 +51,11 @@ func startEtcd(ctx context.Context, dir string) (_ *etcd, err error) {
 		return nil, err
 	}
 	for i := range urls {
-		urls[i] = "http://" + urls[i]
+		scheme := "http://"
+		if s == setupFollower && i < membersCount {
+			scheme = "https://"
+		}
+		urls[i] = scheme + urls[i]
 	}
 	clients, peers := urls[:membersCount], urls[membersCount:]
 	var cluster []string
@@ -62,10 +65,14 @@ func startEtcd(ctx context.Context, dir string) (_ *etcd, err error) {
 	for i := range membersCount {
 		name := fmt.Sprintf("m%d", i+1)
 		home := filepath.Join(dir, name)
-		m, err := start(ctx, home+".log", memberCommand, "--name", name, "--data-dir", home, "--log-level", "warn",
+		command := []string{memberCommand, "--name", name, "--data-dir", home, "--log-level", "warn",
 			"--listen-client-urls", clients[i], "--advertise-client-urls", clients[i],
 			"--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
-			"--initial-cluster", strings.Join(cluster, ","), "--initial-cluster-token", "bench")
+			"--initial-cluster", strings.Join(cluster, ","), "--initial-cluster-token", "bench"}
+		if s == setupFollower {
+			command = append(command, "--cert-file", o.certificate, "--key-file", o.certificate)
+		}
+		m, err := start(ctx, home+".log", command...)
 		if err != nil {
 			return nil, err
 		}
@@ -87,8 +94,10 @@ func (e *etcd) connect(ctx context.Context) error {
 			if err := errors.Join(err, c.Close()); err != nil {
 				return err
 			}
-			if status.Leader == status.Header.MemberId {
-				e.leader = u
+
+			follows := status.Leader != status.Header.MemberId
+			if status.Leader != 0 && follows == (e.setup == setupFollower) {
+				e.target = u
 				return nil
 			}
 		}
@@ -97,8 +106,8 @@ func (e *etcd) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for range etcdConnectionsMax {
-		c, err := clientv3.New(clientv3.Config{Endpoints: []string{e.leader}, DialTimeout: patience, Logger: zap.NewNop()})
+	for range clientsMax {
+		c, err := clientv3.New(clientv3.Config{Endpoints: []string{e.target}, DialTimeout: patience, Logger: zap.NewNop()})
 		if err != nil {
 			return fmt.Errorf("connect to etcd: %w", err)
 		}
@@ -116,9 +125,9 @@ func statusOf(ctx context.Context, c *clientv3.Client, url string) (*clientv3.St
 // ask puts values under new keys. If a request has several values, it is a transaction.
 func (e *etcd) ask(_ context.Context, l load, round int) (ask, error) {
 	return func(ctx context.Context, client, n int) error {
-		c := e.conns[client%len(e.conns)]
+		c := e.conns[client%l.sdks()]
 		if l.PerRequest == 1 {
-			_, err := c.Put(ctx, fmt.Sprintf("%d/%d/%d", round, l.Clients, n), e.value)
+			_, err := c.Put(ctx, fmt.Sprintf("%d/%d%t/%d", round, l.Clients, l.OwnSDKs, n), e.value)
 			return err
 		}
 		puts := make([]clientv3.Op, l.PerRequest)

@@ -21,6 +21,28 @@ type load struct {
 	// Chained means that a request has the next steps of one session. Otherwise each of its proofs belongs to another session.
 	// Only a region has sessions, so the other systems take no part.
 	Chained bool `json:"chained,omitempty"`
+	// OwnSDKs gives each client an instance of the system's Go SDK, and so one connection. Otherwise the clients share
+	// [sharedSDKs] instances.
+	OwnSDKs bool  `json:"own_sdks,omitempty"`
+	Setup   setup `json:"setup"`
+}
+
+// setup says how the servers of a load run, and how clients reach them. Each setup gets new servers.
+type setup string
+
+const (
+	setupPlain      setup = "plain"      // clients of the leader; texts are in the envelopes, and the index sleeps
+	setupDefaults   setup = "defaults"   // texts are beside the proofs, and the leader keeps its index of calls
+	setupFollower   setup = "follower"   // clients of a follower, over TLS
+	setupFederation setup = "federation" // three more regions execute and attest everything
+)
+
+// sdks returns the number of SDK instances.
+func (l load) sdks() int {
+	if l.OwnSDKs {
+		return l.Clients
+	}
+	return min(l.Clients, sharedSDKs)
 }
 
 // sessions returns the number of sessions that one client has.
@@ -42,19 +64,32 @@ func (l load) media() string {
 // clientsMax is the largest number of clients in a load.
 const clientsMax = 256
 
+// sharedSDKs is the number of SDK instances that clients share. etcd is fastest if several clients share one.
+const sharedSDKs = 16
+
 // busy reports whether there are enough concurrent operations to fill the batches of Tessera and CometBFT. With fewer, the
 // benchmark would measure their timers.
 func (l load) busy() bool { return l.Clients*l.PerRequest >= clientsMax }
 
 // loads returns the loads of the comparison. A round takes a few seconds.
 func loads() []load {
+	const batch = client.BatchLinesMax
 	return []load{
-		{Name: "1 client", Clients: 1, PerRequest: 1, Requests: 1000},
-		{Name: "64 clients", Clients: 64, PerRequest: 1, Requests: 12_000},
-		{Name: "256 clients", Clients: clientsMax, PerRequest: 1, Requests: 20_000},
-		{Name: "64 clients, 64 a request", Clients: 64, PerRequest: 64, Requests: 600},
-		{Name: "many sessions, in batches", Clients: 16, PerRequest: client.BatchLinesMax, Requests: 80, Chained: true},
-		{Name: "one session alone, in batches", Clients: 1, PerRequest: client.BatchLinesMax, Requests: 30, Chained: true},
+		{Setup: setupPlain, Name: "1 client", Clients: 1, PerRequest: 1, Requests: 1000},
+		{Setup: setupPlain, Name: "16 clients", Clients: 16, PerRequest: 1, Requests: 4000},
+		{Setup: setupPlain, Name: "64 clients", Clients: 64, PerRequest: 1, Requests: 10_000},
+		{Setup: setupPlain, Name: "256 clients", Clients: clientsMax, PerRequest: 1, Requests: 20_000},
+		{Setup: setupPlain, Name: "256 connections", Clients: clientsMax, PerRequest: 1, Requests: 10_000, OwnSDKs: true},
+		{Setup: setupPlain, Name: "64 clients, 64 a request", Clients: 64, PerRequest: 64, Requests: 400},
+		{Setup: setupPlain, Name: "many sessions, in batches", Clients: 16, PerRequest: batch, Requests: 80, Chained: true},
+		{Setup: setupPlain, Name: "one session, in batches", Clients: 1, PerRequest: batch, Requests: 30, Chained: true},
+
+		{Setup: setupDefaults, Name: "defaults and index, 1", Clients: 1, PerRequest: 1, Requests: 500},
+		{Setup: setupDefaults, Name: "defaults and index, 64", Clients: 64, PerRequest: 1, Requests: 6000},
+		{Setup: setupDefaults, Name: "defaults and index, 256", Clients: clientsMax, PerRequest: 1, Requests: 20_000},
+
+		{Setup: setupFollower, Name: "follower over TLS, 256", Clients: clientsMax, PerRequest: 1, Requests: 20_000},
+		{Setup: setupFederation, Name: "attested by four regions", Clients: 16, PerRequest: batch, Requests: 32, Chained: true},
 	}
 }
 
@@ -68,6 +103,9 @@ type measured struct {
 	// clients. If the machine also does other work, they are more reliable than rates.
 	ServerMicros float64 `json:"server_cpu_us"`
 	ClientMicros float64 `json:"client_cpu_us"`
+	// Behind is the time from the last answer until every server had applied, indexed and attested everything. It counts
+	// in ServerMicros, but not in Rate.
+	Behind float64 `json:"behind_seconds"`
 }
 
 // ask sends request number n for one of the clients.

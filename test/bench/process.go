@@ -104,9 +104,12 @@ func timed(ctx context.Context, s system, l load, round int) (measured, error) {
 		return m, err
 	}
 	clientsAfter, err1 := proc.Micros(os.Getpid())
+	answered := time.Now()
 	err2 = s.settle(ctx)
+	m.Behind = time.Since(answered).Seconds()
 	serversAfter, err3 := proc.Micros(servers...)
 	operations := float64(l.Requests * l.PerRequest)
-	m.ServerMicros, m.ClientMicros = (serversAfter-serversBefore)/operations, (clientsAfter-clientsBefore)/operations
+	m.ClientMicros = (clientsAfter - clientsBefore) / operations
+	m.ServerMicros = (serversAfter - serversBefore) / operations
 	return m, errors.Join(err1, err2, err3)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,62 +25,103 @@ const (
 
 // region is a region of processes, with registered agents.
 type region struct {
+	name    string
+	setup   setup
 	voters  []*proc.Node
+	ready   []proc.Ready     // the addresses of each voter
 	clients []*client.Client // one for each voter, which reads the voter's own state
 	leader  int              // index in voters
-	address string           // of the leader's HTTP interface
+	others  []*region        // of the federation; only the first region knows them
 	known   client.Context
 	agents  []client.Sender
-	conns   connections
-	entries int64 // number of entries that every voter must have
+	sdks    []*client.Client // of the current round
+	asked   int              // clients of all rounds so far
+	entries int64            // number of entries that every voter must have
 }
 
-// startRegion creates a federation of one region in a folder, starts its voters and waits until they can serve.
-func startRegion(ctx context.Context, bizra, dir string, flags []string) (_ *region, err error) {
-	c := exec.CommandContext(ctx, bizra, "federation", "new", "--name", "bench", "--regions", "a", "--voters", fmt.Sprint(votersCount), "--out", dir) //nolint:gosec // the program that the caller built
-	if out, err := c.CombinedOutput(); err != nil {
+// startRegion creates a federation in a folder, starts its voters and waits until they can serve. It returns the
+// first region.
+func startRegion(ctx context.Context, o options, s setup, dir string) (_ *region, err error) {
+	names := []string{"a"}
+	if s == setupFederation {
+		names = []string{"a", "b", "c", "d"}
+	}
+
+	create := exec.CommandContext(ctx, o.bizra, "federation", "new", "--name", "bench", //nolint:gosec // the caller's program
+		"--regions", strings.Join(names, ","), "--voters", fmt.Sprint(votersCount), "--out", dir)
+	if out, err := create.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("make a federation: %w\n%s", err, out)
 	}
-	r := &region{}
+
+	first := &region{name: names[0], setup: s}
+	for _, name := range names[1:] {
+		first.others = append(first.others, &region{name: name, setup: s})
+	}
 	defer func() {
 		if err != nil {
-			r.close()
+			first.close()
 		}
 	}()
+
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	var first string
-	for i := range votersCount {
-		name := filepath.Join(dir, fmt.Sprintf("a-%d", i+1))
-		cfg := proc.Config{Binary: bizra, Home: name, Log: name + ".log", Flags: forVoter(flags, i+1)}
-		if i > 0 {
-			cfg.Join = []string{first}
+
+	var join []string // the first voter of each region so far
+	for _, r := range first.federation() {
+		for i := range votersCount {
+			if err := r.startVoter(ctx, o, dir, join); err != nil {
+				return nil, err
+			}
+			if i == 0 {
+				join = append(join, r.ready[0].Address)
+			}
 		}
-		v, err := proc.Start(cfg)
-		if err != nil {
+	}
+
+	for _, r := range first.federation() {
+		if err := r.findLeader(ctx); err != nil {
 			return nil, err
 		}
-		r.voters = append(r.voters, v)
-		ready, err := v.Ready(ctx)
-		if err != nil {
+		if err := r.register(ctx, filepath.Join(dir, "operators", r.name+".key")); err != nil {
 			return nil, err
 		}
-		if i == 0 {
-			first = ready.Address
-		}
-		c, err := client.New(client.Config{URLs: []string{ready.HTTP}, Stale: true, RetriesMax: -1})
-		if err != nil {
-			return nil, err
-		}
-		r.clients = append(r.clients, c)
 	}
-	if err := r.findLeader(ctx); err != nil {
-		return nil, err
+	return first, nil
+}
+
+// federation returns this region and the others.
+func (r *region) federation() []*region { return append([]*region{r}, r.others...) }
+
+// startVoter starts the region's next voter, and waits until it listens.
+func (r *region) startVoter(ctx context.Context, o options, dir string, join []string) error {
+	number := len(r.voters) + 1
+	flags := forVoter(strings.Fields(o.flags), number)
+	if r.setup == setupDefaults {
+		flags = append(flags, "--open-entries") // lets the benchmark search the index
 	}
-	if err := r.register(ctx, filepath.Join(dir, "operators", "a.key")); err != nil {
-		return nil, err
+	if r.setup == setupFollower {
+		flags = append(flags, "--tls-cert", o.certificate, "--tls-key", o.certificate)
 	}
-	return r, nil
+
+	home := filepath.Join(dir, fmt.Sprintf("%s-%d", r.name, number))
+	voter, err := proc.Start(proc.Config{Binary: o.bizra, Home: home, Log: home + ".log", Flags: flags, Join: join})
+	if err != nil {
+		return err
+	}
+	r.voters = append(r.voters, voter)
+
+	ready, err := voter.Ready(ctx)
+	if err != nil {
+		return err
+	}
+	r.ready = append(r.ready, ready)
+
+	c, err := client.New(client.Config{URLs: []string{ready.HTTP}, Stale: true, RetriesMax: -1})
+	if err != nil {
+		return err
+	}
+	r.clients = append(r.clients, c)
+	return nil
 }
 
 // forVoter replaces {voter} in flags with a voter's number.
@@ -109,11 +151,7 @@ func (r *region) findLeader(ctx context.Context) error {
 		if found < 0 {
 			return errors.New("no voter leads")
 		}
-		ready, err := r.voters[found].Ready(ctx)
-		if err != nil {
-			return err
-		}
-		r.leader, r.address = found, strings.TrimPrefix(ready.HTTP, "http://")
+		r.leader = found
 		return nil
 	})
 }
@@ -133,6 +171,12 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 		return err
 	}
 	operator := workload.Agent{Client: r.clients[r.leader], Signer: client.Sender{Key: key, AgentType: pci.AgentSAT}, Known: r.known, Record: &workload.Record{}}
+
+	texts := client.TextsPlain
+	if r.setup == setupDefaults {
+		texts = client.TextsBeside
+	}
+
 	steps := make([]workload.Step, agentsCount)
 	for i := range steps {
 		key, err := pci.GenerateKey()
@@ -140,7 +184,7 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 			return err
 		}
 		id := fmt.Sprintf("agent-%d", i)
-		r.agents = append(r.agents, client.Sender{Key: key, AgentID: id})
+		r.agents = append(r.agents, client.Sender{Key: key, AgentID: id, Texts: texts})
 		steps[i] = workload.RegisterStep(policy.Region, id, key.Public())
 	}
 	if _, err := operator.SubmitAll(ctx, steps); err != nil {
@@ -155,13 +199,13 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 }
 
 // ask opens the sessions of each client. Each of its requests then continues all of them.
-func (r *region) ask(ctx context.Context, l load, round int) (ask, error) {
+func (r *region) ask(ctx context.Context, l load, _ int) (ask, error) {
 	if err := r.findLeader(ctx); err != nil {
 		return nil, err
 	}
 	callers := make([]caller, l.Clients)
 	for c := range callers {
-		agent := r.agent(round*l.Clients + c) // one agent for all rounds would use up its quota for a minute
+		agent := r.agent(r.asked + c) // one agent for all rounds would use up its quota for a minute
 		agent.Client, agent.Record = r.clients[r.leader], &workload.Record{}
 		walks, err := agent.OpenAll(ctx, sessionIDs(l.sessions()))
 		if err != nil {
@@ -174,9 +218,35 @@ func (r *region) ask(ctx context.Context, l load, round int) (ask, error) {
 		return nil, err
 	}
 	r.entries += int64(l.Requests * l.PerRequest)
+	r.asked += l.Clients
+
+	if err := r.connect(l.sdks()); err != nil {
+		return nil, err
+	}
 	return func(ctx context.Context, c, _ int) error {
-		return callers[c].step(ctx, r.conns[c], l)
-	}, r.conns.open(r.address, l.Clients)
+		return callers[c].step(ctx, r.sdks[c%len(r.sdks)], l)
+	}, nil
+}
+
+// connect replaces the instances of the SDK by new ones with default settings.
+func (r *region) connect(count int) error {
+	for _, sdk := range r.sdks {
+		sdk.Close()
+	}
+	r.sdks = nil
+
+	target := r.leader
+	if r.setup == setupFollower {
+		target = (r.leader + 1) % votersCount
+	}
+	for range count {
+		sdk, err := client.New(client.Config{URLs: []string{r.ready[target].HTTP}})
+		if err != nil {
+			return err
+		}
+		r.sdks = append(r.sdks, sdk)
+	}
+	return nil
 }
 
 // agent returns the agent that signs for a client.
@@ -184,45 +254,79 @@ func (r *region) agent(client int) *workload.Agent {
 	return &workload.Agent{Signer: r.agents[client%len(r.agents)], Known: r.known}
 }
 
-func (r *region) pids() []int {
-	pids := make([]int, len(r.voters))
-	for i, v := range r.voters {
-		pids[i] = v.PID()
+func (r *region) pids() (pids []int) {
+	for _, region := range r.federation() {
+		for _, voter := range region.voters {
+			pids = append(pids, voter.PID())
+		}
 	}
 	return pids
 }
 
-// settle waits until every voter has exactly the entries that were acknowledged, and the same root.
+// settle waits until the servers have done all work for the acknowledged entries.
 func (r *region) settle(ctx context.Context) error {
-	return await(ctx, "the voters to have the same ledger", func(ctx context.Context) error {
-		root := ""
-		for i, c := range r.clients {
+	err := await(ctx, "the voters to have the same ledger", r.checkLedgers)
+	if err == nil && r.setup == setupDefaults {
+		err = await(ctx, "the index to have every entry", r.checkIndex)
+	}
+	if err == nil {
+		err = await(ctx, "the other regions to execute every entry", r.checkCopies)
+	}
+	return err
+}
+
+// checkLedgers returns an error unless every voter has exactly the acknowledged entries, and the same root. In a
+// federation, they must also be attested.
+func (r *region) checkLedgers(ctx context.Context) error {
+	root := ""
+	for _, c := range r.clients {
+		s, err := c.Status(ctx)
+		switch {
+		case err != nil:
+			return err
+		case s.Ledger.Size != r.entries:
+			return fmt.Errorf("voter %s has %d entries, %d were acknowledged", s.Node, s.Ledger.Size, r.entries)
+		case root != "" && s.Ledger.Root != root:
+			return fmt.Errorf("voter %s has root %s, another %s", s.Node, s.Ledger.Root, root)
+		case len(r.others) > 0 && s.Attestation.Certified != r.entries:
+			return fmt.Errorf("%d of %d entries are attested", s.Attestation.Certified, r.entries)
+		}
+		root = s.Ledger.Root
+	}
+	return nil
+}
+
+// checkIndex returns an error while the leader's index is behind. The first search wakes the index.
+func (r *region) checkIndex(ctx context.Context) error {
+	_, err := r.clients[r.leader].Calls("").List(ctx, client.ActivityQuery{Limit: 1})
+	return err
+}
+
+// checkCopies returns an error unless every voter of the other regions has executed this region's ledger.
+func (r *region) checkCopies(ctx context.Context) error {
+	isComplete := func(of client.RegionStatus) bool { return of.Region == r.name && of.Size == r.entries }
+	for _, other := range r.others {
+		for _, c := range other.clients {
 			s, err := c.Status(ctx)
 			if err != nil {
 				return err
 			}
-			if s.Ledger.Size != r.entries {
-				return fmt.Errorf("voter %d has %d entries, %d were acknowledged", i+1, s.Ledger.Size, r.entries)
+			if !slices.ContainsFunc(s.Regions, isComplete) {
+				return fmt.Errorf("voter %s has not executed all %d entries", s.Node, r.entries)
 			}
-			if root != "" && s.Ledger.Root != root {
-				return fmt.Errorf("voter %d has root %s, another %s", i+1, s.Ledger.Root, root)
-			}
-			root = s.Ledger.Root
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 func (r *region) close() {
-	r.conns.close()
-	for _, c := range r.clients {
+	for _, other := range r.others {
+		other.close()
+	}
+	for _, c := range slices.Concat(r.clients, r.sdks) {
 		c.Close()
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	for _, v := range r.voters {
-		if v.Stop(ctx) != nil {
-			v.End()
-		}
+	for _, voter := range r.voters {
+		voter.End() // its data is no longer needed
 	}
 }

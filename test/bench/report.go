@@ -44,7 +44,7 @@ type compared struct {
 	Tessera series `json:"tessera,omitzero"`
 	Comet   series `json:"cometbft,omitzero"`
 	Bizra   series `json:"bizra"`
-	Bound   series `json:"bound"` // upper limit for any region; see [bound]
+	Bound   series `json:"bound,omitzero"` // upper limit for any region; see [bound]
 	// RateRatio and P50Ratio are bizra's values divided by etcd's. PutsRatio divides bizra's rate by etcd's best rate of
 	// single puts in any load.
 	RateRatio float64 `json:"rate_ratio"`
@@ -68,6 +68,7 @@ type series struct {
 
 	ServerMicros float64 `json:"server_cpu_us"`
 	ClientMicros float64 `json:"client_cpu_us"`
+	Behind       float64 `json:"behind_seconds"`
 }
 
 func (s *series) finish() {
@@ -80,6 +81,7 @@ func (s *series) finish() {
 	s.P99 = median(s.of(func(m measured) float64 { return m.P99 }))
 	s.ServerMicros = median(s.of(func(m measured) float64 { return m.ServerMicros }))
 	s.ClientMicros = median(s.of(func(m measured) float64 { return m.ClientMicros }))
+	s.Behind = median(s.of(func(m measured) float64 { return m.Behind }))
 }
 
 // of returns one value of each round, sorted.
@@ -121,7 +123,9 @@ func (r *report) describe(o options, systems []*entrant) {
 }
 
 func (r *report) finish() {
-	var puts, crowd, together, alone float64 // etcd's best single puts, bizra's ratio with most clients, and its best rates in batches
+	var puts float64             // etcd's best rate of single puts
+	var together, alone float64  // bizra's best rates in batches
+	crowd := map[setup]float64{} // its ratio with most clients
 	for _, c := range r.Loads {
 		for _, s := range []string{"etcd", "tessera", "cometbft", "bizra", "bound"} {
 			c.of(s).finish()
@@ -129,8 +133,9 @@ func (r *report) finish() {
 		c.RateRatio, c.P50Ratio = ratio(c.Bizra.Rate, c.Etcd.Rate), ratio(c.Bizra.P50, c.Etcd.P50)
 		switch {
 		case c.PerRequest == 1:
-			if puts = max(puts, c.Etcd.Rate); c.Clients == clientsMax {
-				crowd = c.RateRatio
+			puts = max(puts, c.Etcd.Rate)
+			if c.Clients == clientsMax && !c.OwnSDKs {
+				crowd[c.Setup] = c.RateRatio
 			}
 		case c.Clients*c.sessions() == 1:
 			alone = max(alone, c.Bizra.Rate)
@@ -143,7 +148,8 @@ func (r *report) finish() {
 	}
 	r.Aims = slices.DeleteFunc([]aim{
 		{"one session alone in batches, of the best rate of many sessions", 0.5, ratio(alone, together)},
-		{"256 clients, of etcd's rate", 1, crowd},
+		{"256 clients, of etcd's rate", 1, crowd[setupPlain]},
+		{"256 clients with default texts and the index, of etcd's rate", 0.7, crowd[setupDefaults]},
 		{"the best rate of many sessions in batches, of etcd's best rate of single puts", 2, ratio(together, puts)},
 	}, func(a aim) bool { return a.Measured == 0 })
 }
@@ -171,13 +177,13 @@ func (r *report) table(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	shown := []string{"bizra"}
 	titles := "\tbizra transitions/s\tspread\tp50 ms\tp99 ms\tcpu µs"
-	for _, other := range [][2]string{{"etcd", "puts"}, {"tessera", "entries"}, {"cometbft", "transactions"}} {
+	for _, other := range [][2]string{{"etcd", "puts"}, {"tessera", "entries"}, {"cometbft", "transactions"}, {"bound", "proofs"}} {
 		if slices.ContainsFunc(r.Loads, func(c *compared) bool { return len(c.of(other[0]).Rounds) > 0 }) {
 			shown = append(shown, other[0])
 			titles += fmt.Sprintf("\t%s %s/s\tspread\tp50 ms\tp99 ms\tcpu µs\tratio", other[0], other[1])
 		}
 	}
-	fmt.Fprintln(t, titles+"\tp50 ratio to etcd\tof its best single puts\tbound/s\tcpu µs\t")
+	fmt.Fprintln(t, titles+"\tp50 ratio to etcd\tof its best single puts\tbehind s\t")
 	for _, c := range r.Loads {
 		fmt.Fprint(t, c.Name)
 		for i, name := range shown {
@@ -191,7 +197,7 @@ func (r *report) table(w io.Writer) error {
 				fmt.Fprintf(t, "\t%.2f", ratio(c.Bizra.Rate, s.Rate))
 			}
 		}
-		fmt.Fprintf(t, "\t%.2f\t%.2f\t%.0f\t%.0f+%.0f\t\n", c.P50Ratio, c.PutsRatio, c.Bound.Rate, c.Bound.ServerMicros, c.Bound.ClientMicros)
+		fmt.Fprintf(t, "\t%.2f\t%.2f\t%.1f\t\n", c.P50Ratio, c.PutsRatio, c.Bizra.Behind)
 	}
 	if err := t.Flush(); err != nil {
 		return err

@@ -61,8 +61,8 @@ func (s *single) ask(_ context.Context, l load, _ int) (ask, error) {
 	if err := signers.Wait(); err != nil {
 		return nil, err
 	}
-	return func(ctx context.Context, c, n int) error {
-		answer, err := s.conns[c].submit(ctx, l.media(), bodies[n])
+	return func(_ context.Context, c, n int) error {
+		answer, err := s.conns[c].post(l.media(), bodies[n])
 		if got := bytes.Count(answer, []byte(taken)); err == nil && got != l.PerRequest {
 			return fmt.Errorf("%d of %d proofs were taken: %.400s", got, l.PerRequest, answer)
 		}

@@ -32,10 +32,13 @@ micro) ## The benchmarks of the packages; BENCH=Verify BENCH_PACKAGES=./pci sele
 	fi
 	;;
 etcd) ## A region of processes beside an etcd of processes; FLAGS=-h lists what can be set
-	region --json bin/bench.json "$@"
+	region --json bin/bench.json --plot bin/bench.svg "$@"
+	;;
+overload) ## Four regions under twice the load that they can take, for five minutes
+	region --overload 5m "$@"
 	;;
 others) ## A region beside etcd, Tessera and CometBFT; FLAGS='--rounds 3'
-	region --tessera --cometbft --json bin/bench-others.json "$@"
+	region --tessera --cometbft --bound --json bin/bench-others.json "$@"
 	;;
 service) ## The calls that the service of `bizra up` answers and records; FLAGS='--programs FOLDER' measures other programs
 	build

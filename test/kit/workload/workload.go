@@ -6,6 +6,7 @@
 package workload
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -118,7 +119,7 @@ func (a *Agent) Sign(s Step) (*pci.Envelope, error) {
 func (a *Agent) complete(p *client.Payload, head string) (*client.Proof, error) {
 	known, signer := a.Known, a.Signer
 	known.StateHash = head
-	signer.Texts = client.TextsPlain // so that one submission is one entry of Raft's log
+	signer.Texts = cmp.Or(signer.Texts, client.TextsPlain) // so that one submission is one entry of Raft's log
 	return client.Complete(p, signer, known)
 }
 

@@ -1,0 +1,211 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/proc"
+	"github.com/bizra/bizra/test/kit/workload"
+)
+
+const (
+	sessionProofs    = 128 // in one request of an overload
+	capacityRequests = 200
+	overloadLines    = 10
+)
+
+// overload sends whole sessions to all regions of a federation. Its clients neither wait for each other nor repeat a
+// request, so refusals do not slow them down.
+type overload struct {
+	regions []*region
+
+	// The counts are of proofs, since the last line of output.
+	offered, accepted atomic.Int64
+	throttled         atomic.Int64 // got 429 with a time
+	failed            atomic.Int64 // got anything else
+	firstFailure      atomic.Pointer[error]
+}
+
+// runOverload measures what a federation can attest, and then offers it twice that.
+func runOverload(ctx context.Context, o options, dir string, out io.Writer) error {
+	first, err := startRegion(ctx, o, setupFederation, dir)
+	if err != nil {
+		return err
+	}
+	defer first.close()
+
+	test := &overload{regions: first.federation()}
+	capacity, err := test.capacity(ctx)
+	if err != nil {
+		return err
+	}
+
+	fmt.Fprintf(out, "%d regions attest %.0f proofs a second together. They get twice that for %v.\n",
+		len(test.regions), capacity, o.overload)
+	fmt.Fprintln(out, "seconds  offered/s  accepted/s  429 with a time/s  other/s  not attested  largest voter")
+	if err := test.offer(ctx, 2*capacity, o.overload, out); err != nil {
+		return err
+	}
+
+	if failure := test.firstFailure.Load(); failure != nil {
+		return fmt.Errorf("some proofs got neither a receipt nor 429 with a time; the first: %w", *failure)
+	}
+	return nil
+}
+
+// capacity returns the proofs a second that the regions commit and attest.
+func (o *overload) capacity(ctx context.Context) (float64, error) {
+	began := time.Now()
+	var clients errgroup.Group
+	clients.SetLimit(2 * len(o.regions))
+	for n := range capacityRequests {
+		clients.Go(func() error { return o.send(ctx, n) })
+	}
+	if err := clients.Wait(); err != nil {
+		return 0, err
+	}
+
+	err := await(ctx, "all entries to be attested", func(ctx context.Context) error {
+		waiting, err := o.unattested(ctx)
+		if waiting > 0 {
+			return fmt.Errorf("%d are not", waiting)
+		}
+		return err
+	})
+
+	o.offered.Store(0)
+	o.throttled.Store(0)
+	return float64(o.accepted.Swap(0)) / time.Since(began).Seconds(), err
+}
+
+// offer sends proofs at a rate per second, and prints what becomes of them.
+func (o *overload) offer(ctx context.Context, rate float64, duration time.Duration, out io.Writer) error {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+
+	began := time.Now()
+	interval := time.Duration(sessionProofs / rate * float64(time.Second))
+	lines := time.NewTicker(duration / overloadLines)
+	defer lines.Stop()
+
+	for sent, printed := 0, 0; printed < overloadLines; {
+		// A late request does not delay the next one.
+		due := began.Add(time.Duration(sent) * interval)
+		select {
+		case <-time.After(time.Until(due)):
+			number := sent
+			requests.Go(func() { o.fail(o.send(ctx, number), sessionProofs) })
+			sent++
+		case <-lines.C:
+			if err := o.printLine(ctx, out, time.Since(began), duration/overloadLines); err != nil {
+				return err
+			}
+			printed++
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// send signs and submits request number n. The regions, their voters and their agents take turns.
+func (o *overload) send(ctx context.Context, n int) error {
+	region := o.regions[n%len(o.regions)]
+	turn := n / len(o.regions)
+	envelopes, err := signSession(region.agent(turn))
+	if err != nil {
+		return err
+	}
+
+	o.offered.Add(sessionProofs)
+	results, err := region.clients[turn%votersCount].SubmitAll(ctx, envelopes)
+	if isThrottled(err) {
+		o.throttled.Add(sessionProofs)
+		return nil
+	}
+
+	for i, result := range results {
+		// The steps after one that was not accepted lack their parent, so they count like that one.
+		rest := int64(len(results) - i)
+		switch refusal := result.Err(); {
+		case refusal == nil:
+			o.accepted.Add(1)
+		case isThrottled(refusal):
+			o.throttled.Add(rest)
+			return nil
+		default:
+			o.fail(refusal, rest)
+			return nil
+		}
+	}
+	return err
+}
+
+func isThrottled(err error) bool {
+	problem, ok := errors.AsType[*client.Problem](err)
+	return ok && problem.Status == http.StatusTooManyRequests /*TIME*/
+}
+
+// fail counts proofs as failed, unless err is nil.
+func (o *overload) fail(err error, proofs int64) {
+	if err != nil {
+		o.failed.Add(proofs)
+		o.firstFailure.CompareAndSwap(nil, &err)
+	}
+}
+
+// signSession returns the proofs of a new session.
+func signSession(agent *workload.Agent) ([][]byte, error) {
+	id := sessionIDs(1)[0]
+	step := workload.OpenStep(agent.Known.Region, id)
+
+	envelopes := make([][]byte, sessionProofs)
+	for i := range envelopes {
+		env, err := agent.Sign(step)
+		if err != nil {
+			return nil, err
+		}
+		envelopes[i] = env.Canonical()
+		step = workload.CallStep(id, i, fmt.Sprintf("%x", env.Digest()))
+	}
+	return envelopes, nil
+}
+
+// unattested returns the number of entries in all regions that no certificate covers.
+func (o *overload) unattested(ctx context.Context) (entries int64, err error) {
+	for _, region := range o.regions {
+		status, err := region.clients[region.leader].Status(ctx)
+		if err != nil {
+			return 0, err
+		}
+		entries += status.Ledger.Size - status.Attestation.Certified
+	}
+	return entries, nil
+}
+
+func (o *overload) printLine(ctx context.Context, out io.Writer, at, period time.Duration) error {
+	waiting, err := o.unattested(ctx)
+	if err != nil {
+		return err
+	}
+
+	// Pages of mapped files are left out, because the system can take them back.
+	var memory int64
+	for _, pid := range o.regions[0].pids() {
+		memory = max(memory, proc.Bytes(fmt.Sprintf("%d/status", pid), "RssAnon"))
+	}
+
+	rate := func(count *atomic.Int64) float64 { return float64(count.Swap(0)) / period.Seconds() }
+	_, err = fmt.Fprintf(out, "%7.0f %10.0f %11.0f %18.0f %8.0f %13d %14s\n", at.Seconds(),
+		rate(&o.offered), rate(&o.accepted), rate(&o.throttled), rate(&o.failed), waiting, mebibytes(memory))
+	return err
+}
