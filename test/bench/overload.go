@@ -128,31 +128,31 @@ func (o *overload) send(ctx context.Context, n int) error {
 
 	o.offered.Add(sessionProofs)
 	results, err := region.clients[turn%votersCount].SubmitAll(ctx, envelopes)
-	if isThrottled(err) {
+	if problem, ok := errors.AsType[*client.Problem](err); ok && problem.Status == http.StatusTooManyRequests {
 		o.throttled.Add(sessionProofs)
 		return nil
 	}
 
 	for i, result := range results {
 		// The steps after one that was not accepted lack their parent, so they count like that one.
-		rest := int64(len(results) - i)
-		switch refusal := result.Err(); {
-		case refusal == nil:
-			o.accepted.Add(1)
-		case isThrottled(refusal):
-			o.throttled.Add(rest)
-			return nil
-		default:
-			o.fail(refusal, rest)
-			return nil
+		if refusal := result.Err(); refusal != nil {
+			o.fail(refusal, int64(len(results)-i))
+			break
 		}
+		o.accepted.Add(1)
 	}
 	return err
 }
 
-func isThrottled(err error) bool {
-	problem, ok := errors.AsType[*client.Problem](err)
-	return ok && problem.Status == http.StatusTooManyRequests /*TIME*/
+// requireRetryAfter is a transport that turns a 429 without a time into an error.
+type requireRetryAfter struct{}
+
+func (requireRetryAfter) RoundTrip(request *http.Request) (*http.Response, error) {
+	answer, err := http.DefaultTransport.RoundTrip(request)
+	if err == nil && answer.StatusCode == http.StatusTooManyRequests && answer.Header.Get("Retry-After") == "" {
+		return nil, errors.Join(errors.New("the answer is 429 without Retry-After"), answer.Body.Close())
+	}
+	return answer, err
 }
 
 // fail counts proofs as failed, unless err is nil.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -116,7 +117,8 @@ func (r *region) startVoter(ctx context.Context, o options, dir string, join []s
 	}
 	r.ready = append(r.ready, ready)
 
-	c, err := client.New(client.Config{URLs: []string{ready.HTTP}, Stale: true, RetriesMax: -1})
+	strict := &http.Client{Transport: requireRetryAfter{}}
+	c, err := client.New(client.Config{URLs: []string{ready.HTTP}, HTTPClient: strict, Stale: true, RetriesMax: -1})
 	if err != nil {
 		return err
 	}
@@ -298,7 +300,10 @@ func (r *region) checkLedgers(ctx context.Context) error {
 
 // checkIndex returns an error while the leader's index is behind. The first search wakes the index.
 func (r *region) checkIndex(ctx context.Context) error {
-	_, err := r.clients[r.leader].Calls("").List(ctx, client.ActivityQuery{Limit: 1})
+	page, err := r.clients[r.leader].Calls("").List(ctx, client.ActivityQuery{Limit: 1})
+	if err == nil && page.Behind != nil {
+		return fmt.Errorf("it lacks %d entries", page.Behind.Entries)
+	}
 	return err
 }
 
