@@ -48,11 +48,14 @@ type shownSession struct {
 
 const traceWithin = 3 * time.Second
 
-// traceOf returns the trace of a session. It is empty if the node has no index, or is still building it.
+// traceOf returns the trace of a session. It is empty if the node has no index, or one that is behind.
 func traceOf(cmd *cobra.Command, c *client.Client, session string) *client.Trace {
 	ctx, cancel := context.WithTimeout(cmd.Context(), traceWithin)
 	defer cancel()
-	if t, err := c.Trace(ctx, session, 0); err == nil {
+
+	behind := false
+	ctx = client.OnIndexLag(ctx, func(client.IndexLag) { behind = true })
+	if t, err := c.Trace(ctx, session, 0); err == nil && !behind {
 		return t
 	}
 	return &client.Trace{}

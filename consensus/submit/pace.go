@@ -26,8 +26,13 @@ func (q *Queue) pace() float64 {
 
 // pacedRefusal returns an error if the queue, or a source's share of it, is full at this pace. The size of the new
 // submission does not count, or a large one would never be admitted. The caller must hold mu.
-func (q *Queue) pacedRefusal(s *source, pace float64) error {
+func (q *Queue) pacedRefusal(s *source, proofs int, pace float64) error {
 	if pace == 0 {
+		return nil
+	}
+
+	// One large submission can fill the whole room. That must not keep an operator's single proof out.
+	if s.proofs == 0 && proofs == 1 {
 		return nil
 	}
 

@@ -81,3 +81,15 @@ func TestForgedProofsDoNotUseUpThePace(t *testing.T) {
 		}
 	})
 }
+
+func TestALargeSubmissionKeepsNoSingleProofOut(t *testing.T) {
+	const pace, batch = 100, 512
+	q := &Queue{proofs: batch}
+
+	if err := q.pacedRefusal(&source{}, 1, pace); err != nil {
+		t.Errorf("one proof of another sender got %v, want it admitted", err)
+	}
+	if q.pacedRefusal(&source{proofs: batch}, 1, pace) == nil {
+		t.Error("one more proof of the same sender was admitted, want overload")
+	}
+}

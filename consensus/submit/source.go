@@ -122,7 +122,7 @@ func (q *Queue) admit(name sourceName, raw [][]byte, document []byte) (*submissi
 	}
 	s := q.source(name, now)
 	size := sizeOf(raw) + len(document)
-	if err := cmp.Or(q.refusal(s, len(raw), size, now), q.pacedRefusal(s, pace)); err != nil {
+	if err := cmp.Or(q.refusal(s, len(raw), size, now), q.pacedRefusal(s, len(raw), pace)); err != nil {
 		q.cfg.Overloaded(len(raw))
 		q.forget(s, now)
 		return nil, err

@@ -3,6 +3,7 @@ package submit
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
@@ -46,7 +47,11 @@ func (q *Queue) keepTexts(decided []*submission) {
 	for len(decided) > 0 {
 		round := &textRound{done: make(chan struct{})}
 		for len(decided) > 0 && round.bytes < roundBytesEnough {
-			round.add(decided[0])
+			// The texts of a repeat may belong to an old entry. Looking there is slow and can fail, so it must not
+			// happen in the round of other senders.
+			if !slices.ContainsFunc(decided[0].outcomes, isRepeat) {
+				round.add(decided[0])
+			}
 			decided = decided[1:]
 		}
 
@@ -56,6 +61,8 @@ func (q *Queue) keepTexts(decided []*submission) {
 		}
 	}
 }
+
+func isRepeat(outcome Decided) bool { return outcome.Receipt.Repeated }
 
 // commitTexts runs a round. It uses no caller's context, because a caller that hangs up must not fail the others.
 func (q *Queue) commitTexts(round *textRound) {
@@ -77,8 +84,7 @@ func (q *Queue) awaitTexts(ctx context.Context, s *submission) error {
 	q.mu.Unlock()
 
 	if round == nil {
-		// No Raft entry has completed the submission if the throttle answered all its proofs. A repeat among them may
-		// still bring texts.
+		// A submission with a repeat has no shared round, but may still bring texts.
 		own := &textRound{}
 		own.add(s)
 		return q.storeTexts(ctx, own)

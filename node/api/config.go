@@ -41,7 +41,7 @@ type Config struct {
 	// ConnectionsMax limits the open connections (1,024). A further one replaces the connection that has been idle
 	// for longest. If none is idle, it waits.
 	ConnectionsMax int
-	// RequestsMax limits the requests that the backend handles at the same time (256). Others get 503.
+	// RequestsMax limits the requests that the backend handles at the same time (256). Others get 429.
 	// Of this limit and the next ones, an address gets a quarter. Senders with a credential have a reserve.
 	RequestsMax int
 	// BodiesBytesMax limits the memory for all request bodies, without the first 64 KiB of each (64 MiB).

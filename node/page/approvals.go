@@ -131,6 +131,9 @@ func (h *Handler) elsewhere(q *request, p *approvalsPage) error {
 		return err
 	}
 	p.Lead = "Nothing waits for a person."
+	if list.Behind != nil {
+		p.Lead = "No waiting call is known yet."
+	}
 	for i := range list.Calls {
 		c := &list.Calls[i]
 		p.Elsewhere = append(p.Elsewhere, q.row(c, &filter{}))

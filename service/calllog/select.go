@@ -93,6 +93,15 @@ func lastKept(ctx context.Context, from Source, number, kept int64) (int64, erro
 		if err != nil {
 			return 0, err
 		}
+
+		// The index is built again after a restore. Until then its newest call is too old, and others would come twice.
+		if page.Behind != nil {
+			if err := periodic.Sleep(ctx, followEvery); err != nil {
+				return 0, err
+			}
+			continue
+		}
+
 		if i := slices.IndexFunc(page.Calls, func(c client.Call) bool { return c.Entry != nil && *c.Entry < kept }); i >= 0 {
 			return min(page.Calls[i].Number, number), nil // a late call ran earlier, but has a greater number
 		}
