@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,6 +28,7 @@ const (
 // request, so refusals do not slow them down.
 type overload struct {
 	regions []*region
+	signing chan struct{} // limits the requests that are being signed
 
 	// The counts are of proofs, since the last line of output.
 	offered, accepted atomic.Int64
@@ -43,7 +45,7 @@ func runOverload(ctx context.Context, o options, dir string, out io.Writer) erro
 	}
 	defer first.close()
 
-	test := &overload{regions: first.federation()}
+	test := &overload{regions: first.federation(), signing: make(chan struct{}, runtime.GOMAXPROCS(0))}
 	capacity, err := test.capacity(ctx)
 	if err != nil {
 		return err
@@ -121,7 +123,11 @@ func (o *overload) offer(ctx context.Context, rate float64, duration time.Durati
 func (o *overload) send(ctx context.Context, n int) error {
 	region := o.regions[n%len(o.regions)]
 	turn := n / len(o.regions)
+
+	// Many signing goroutines would keep a request from sending its header, until the node closes the connection.
+	o.signing <- struct{}{}
 	envelopes, err := signSession(region.agent(turn))
+	<-o.signing
 	if err != nil {
 		return err
 	}
@@ -145,10 +151,10 @@ func (o *overload) send(ctx context.Context, n int) error {
 }
 
 // requireRetryAfter is a transport that turns a 429 without a time into an error.
-type requireRetryAfter struct{}
+type requireRetryAfter struct{ next http.RoundTripper }
 
-func (requireRetryAfter) RoundTrip(request *http.Request) (*http.Response, error) {
-	answer, err := http.DefaultTransport.RoundTrip(request)
+func (t requireRetryAfter) RoundTrip(request *http.Request) (*http.Response, error) {
+	answer, err := t.next.RoundTrip(request)
 	if err == nil && answer.StatusCode == http.StatusTooManyRequests && answer.Header.Get("Retry-After") == "" {
 		return nil, errors.Join(errors.New("the answer is 429 without Retry-After"), answer.Body.Close())
 	}

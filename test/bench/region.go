@@ -117,7 +117,8 @@ func (r *region) startVoter(ctx context.Context, o options, dir string, join []s
 	}
 	r.ready = append(r.ready, ready)
 
-	strict := &http.Client{Transport: requireRetryAfter{}}
+	// This client repeats nothing, so it must not take a spare connection that the node is just closing.
+	strict := &http.Client{Transport: requireRetryAfter{&http.Transport{DisableKeepAlives: true}}}
 	c, err := client.New(client.Config{URLs: []string{ready.HTTP}, HTTPClient: strict, Stale: true, RetriesMax: -1})
 	if err != nil {
 		return err
