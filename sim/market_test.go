@@ -60,11 +60,11 @@ func TestMarketsOfAFederation(t *testing.T) {
 		if err := w.Auditor.Audit(); err != nil {
 			t.Fatal(err)
 		}
-		// Each region's epochs are checked at its own voter and in the copies of three others.
-		if n := w.Auditor.equality.Checks(); n < hours*4*4 {
+		// Each region's epochs are checked at its own voter and once in the state that the three copies share.
+		if n := w.Auditor.equality.Checks(); n < hours*4*2 {
 			t.Errorf("%d epochs were checked", n)
 		}
-		if n := w.Auditor.conservation.Checks(); n < 4*4 {
+		if n := w.Auditor.conservation.Checks(); n < 4*2 {
 			t.Errorf("credits were counted %d times", n)
 		}
 	})
