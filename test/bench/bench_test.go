@@ -249,15 +249,15 @@ func TestOnlyGatedTransitionsCount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const gated = `{"code":0,"digest":"DIGEST","head":"DIGEST","index":1,"state":"validated","ntu":{},"fate":{"passed":true}}`
+	const gated = `{"code":0,"finality":"committed","digest":"DIGEST","head":"DIGEST","index":1,"state":"validated","ntu":{},"fate":{"passed":true}}`
 	for name, c := range map[string]struct{ second, want string }{
 		"gated":          {gated, ""},
-		"opened session": {`{"code":0,"digest":"DIGEST","index":2,"state":"init"}`, "no transition that FATE has passed"},
-		"refused":        {`{"code":12,"digest":"DIGEST","index":2,"message":"over budget","ntu":{},"fate":{"passed":true}}`, "over budget"},
+		"opened session": {`{"code":0,"finality":"committed","digest":"DIGEST","index":2,"state":"init"}`, "no transition that FATE has passed"},
+		"refused":        {`{"code":12,"finality":"committed","digest":"DIGEST","index":2,"message":"over budget","ntu":{},"fate":{"passed":true}}`, "over budget"},
 		"no budget":      {strings.Replace(gated, "validated", "computing", 1), "got no budget"},
 		"no entry":       {strings.Replace(gated, `"index":1,`, "", 1), "names no entry"},
 		"another proof":  {strings.Replace(gated, "DIGEST", "00", 1), "another proof"},
-		"no receipt":     {"", "answer"},
+		"no receipt":     {"", "line 2 of the answer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			server := httptest.NewServer(taking(t, gated, c.second))
