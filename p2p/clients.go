@@ -17,7 +17,7 @@ const (
 	connsSpare        = 64               // that clients leave free: a node that connects needs one before it can say who it is
 	connsSpareAddress = 16               // the same for each address
 	clientConnsMin    = 16               // that clients get however many nodes are connected
-	clientConnsMax    = 320              // that clients get however few nodes are connected
+	clientConnsMax    = 320              // for all clients together, even if nodes leave more free
 	clientGrace       = time.Second      // in which a new client can open its first stream
 	clientTurn        = 30 * time.Second // after which even a client with open streams must make room
 )

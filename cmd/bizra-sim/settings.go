@@ -86,6 +86,10 @@ func (s *settings) check() error {
 		}
 	}
 
+	usesShares := s.out != "" || s.replay != ""
+	writesAndReplays := s.out != "" && s.replay != ""
+	isOneScenarioRun := s.given("scenario") && s.runs == 1
+
 	switch {
 	case s.nodes < 1:
 		return usagef("--nodes %d: it must be positive", s.nodes)
@@ -99,7 +103,7 @@ func (s *settings) check() error {
 		return usagef("--runs %d: it must be 1 to %d", s.runs, runsMax)
 	case (s.share == "") != (s.out == ""):
 		return usagef("--share and --out need each other")
-	case s.out+s.replay != "" && (!s.given("scenario") || s.runs > 1 || s.out != "" && s.replay != ""):
+	case writesAndReplays, usesShares && !isOneScenarioRun:
 		return usagef("use either --share or --replay, with --scenario tree and without --runs")
 	case s.trace != "" && s.runs > 1:
 		return usagef("--trace records one run; remove --runs")

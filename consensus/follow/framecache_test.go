@@ -9,7 +9,7 @@ import (
 )
 
 // TestForgedFramesAreNotCached gives each byte of a cached frame every other value. There are far more forgeries than
-// slots, so many of them meet the genuine frame in its slot.
+// slots, so some forgeries get the same slot as the genuine frame.
 func TestForgedFramesAreNotCached(t *testing.T) {
 	var cache FrameCache
 	genuine := encoded(t, &goodFrames()[0])

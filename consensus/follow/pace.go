@@ -5,7 +5,7 @@ import "time"
 const (
 	pacePeriod = 2 * time.Second // of one measurement
 	paceMin    = 100             // entries a second that a region may commit whatever the others send
-	busyShare  = 1.0 / 3         // of the turns' time; copies that use less leave the region without a limit
+	busyShare  = 1.0 / 3         // there is no pace while copies use less than this share of their time
 	workBytes  = 4 << 10         // count as one more entry, so that large entries do not make this node look slow
 )
 

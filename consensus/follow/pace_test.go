@@ -109,7 +109,7 @@ func TestCopiesKeepUpUnderOverload(t *testing.T) {
 	}
 }
 
-// executeUntilDone follows a ledger of which only the size exists. It returns the lag at the end.
+// executeUntilDone follows a fake ledger that has only a size. It returns the lag at the end.
 func executeUntilDone(ctx context.Context, replica Replica, size *atomic.Int64) int64 {
 	var executed int64
 	for ctx.Err() == nil {

@@ -112,7 +112,7 @@ func (r slowTexts) KeepTexts(ctx context.Context, receipts []fsm.Receipt, texts 
 	}
 }
 
-// castWithSlowTexts returns three voters, of which the first one leads.
+// castWithSlowTexts returns three voters. The first one leads.
 func castWithSlowTexts(t *testing.T) (*cast, slowTexts) {
 	slow := slowTexts{release: make(chan struct{}), waiting: &atomic.Int64{}}
 	c := newCast(t, 3, 0, func(cfg *Config) {
