@@ -200,3 +200,26 @@ func TestSendersThatHangUpCannotPileUpRoundsOfTexts(t *testing.T) {
 		}
 	})
 }
+
+func TestARepeatStaysOutOfASharedRoundOfTexts(t *testing.T) {
+	leader := alone()
+	q := queueOver(leader, Config{})
+	decided := func(text string, repeated bool) *submission {
+		return &submission{
+			texts:    [][]detached.Text{{{Text: text}}},
+			outcomes: []Decided{{Receipt: fsm.Receipt{Repeated: repeated}}},
+		}
+	}
+	repeat := decided("old", true)
+
+	q.mu.Lock()
+	q.keepTexts([]*submission{decided("a", false), repeat, decided("b", false)})
+	q.mu.Unlock()
+	q.wg.Wait()
+
+	err := q.awaitTexts(t.Context(), repeat)
+	want := []detached.Text{{Text: "a"}, {Text: "b"}, {Text: "old"}}
+	if err != nil || leader.keeps != 2 || !slices.Equal(leader.texts, want) {
+		t.Errorf("%d rounds stored %v (%v), want 2 rounds and %v", leader.keeps, leader.texts, err, want)
+	}
+}
