@@ -5,6 +5,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -37,6 +38,8 @@ func (q *Queue) answerPermitted(ctx context.Context, from peer.ID, role p2p.Role
 	if key, _ := p2p.NodeKey(from); name.client || c.PeerKey == nil { // without an Ed25519 key, the zero key belongs to nobody
 		c.PeerKey = key[:]
 	}
+
+	ctx = decoded.NewContext(ctx) // for what Permit decodes
 	outcomes := make([]Decided, len(request.Proofs))
 	permitted := *request
 	permitted.Proofs = nil

@@ -16,6 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/internal/trace"
@@ -186,6 +187,7 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 		return nil, err
 	}
 	defer q.release(s)
+	s.decoded = decoded.From(ctx)
 	s.traced = q.tracesOf(ctx)
 	s.credentials, _ = ctx.Value(credentialsKey{}).(*Credentials)
 	return q.submitUntilDecided(ctx, s)
@@ -197,8 +199,9 @@ type submission struct {
 	raw         [][]byte
 	document    []byte // federation document that its only proof adopts
 	source      *source
-	bytes       int          // admitted bytes, until release
-	credentials *Credentials // or nil
+	bytes       int            // admitted bytes, until release
+	credentials *Credentials   // or nil
+	decoded     decoded.Proofs // what the check of roles has decoded
 	traced      *traced
 
 	envelopes []*pci.Envelope   // only on the leader; nil for a proof that must not be proposed
@@ -226,6 +229,7 @@ type proof struct {
 // again returns the submission for another attempt. Goroutines that still work on the last attempt do not change it.
 func (s *submission) again() *submission {
 	n := &submission{raw: s.raw, document: s.document, source: s.source, bytes: s.bytes, credentials: s.credentials, traced: s.traced.again(), done: make(chan struct{})}
+	n.decoded = s.decoded
 	if s.checked {
 		n.checked, n.envelopes, n.texts, n.outcomes = true, s.envelopes, s.texts, slices.Clone(s.outcomes)
 	}

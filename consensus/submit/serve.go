@@ -9,6 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -61,6 +62,7 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 		return nil, err
 	}
 	defer q.release(s)
+	s.decoded = decoded.From(ctx)
 	s.traced = q.tracesIn(request)
 	switch {
 	case leading:

@@ -156,7 +156,7 @@ func (q *Queue) verifyProofs(batch []proof) {
 	envelopes := make([]*pci.Envelope, 0, len(batch))
 	decoded := make([]proof, 0, len(batch))
 	for _, p := range batch {
-		e, texts, err := detached.Open(p.of.raw[p.at])
+		e, texts, err := p.of.decoded.Open(p.of.raw[p.at])
 		if err == nil && e.Payload.Action == memory.ActionStore {
 			err = memory.CheckTexts(texts)
 		}

@@ -8,8 +8,8 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/remote"
@@ -71,7 +71,12 @@ func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request,
 	if s.cfg.Access == nil && bearerToken(r) == "" && peerKey(r) == nil { // nothing to check, and nothing to pass on
 		return r, nil
 	}
-	e, err := detached.Envelope(submission, pci.Decode)
+
+	// The queue gets the very envelope that is checked here.
+	if decoded.From(r.Context()) == nil {
+		r = r.WithContext(decoded.NewContext(r.Context()))
+	}
+	e, err := decoded.From(r.Context()).Add(submission)
 	if err != nil {
 		return r, err
 	}

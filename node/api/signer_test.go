@@ -2,12 +2,16 @@ package api_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"strings"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
@@ -79,5 +83,45 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 	}
 	if w := (visitor{peer: operator.Key}).ask(s, http.MethodPost, "/v1/federation/adoptions", "{}"); w.Code != http.StatusUnauthorized {
 		t.Errorf("an adoption over libp2p without a token: %d %s", w.Code, w.Body)
+	}
+}
+
+// decodedCounter counts the proofs that reach the backend in decoded form.
+type decodedCounter struct {
+	*fake
+	count int
+}
+
+func (b *decodedCounter) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, error) {
+	for _, submission := range raw {
+		first, _, _ := decoded.From(ctx).Open(submission)
+		second, _, _ := decoded.From(ctx).Open(submission)
+		if first != nil && first == second {
+			b.count++
+		}
+	}
+	return b.fake.Submit(ctx, raw)
+}
+
+func TestTheCheckOfRolesPassesItsEnvelopesOn(t *testing.T) {
+	r := testregion.New(t, testfed.New(1, 1, testfed.Open), "a")
+	backend := &decodedCounter{fake: &fake{t: t, region: r}}
+	cfg, _ := withRoles(t)
+	cfg.Registry = prometheus.NewRegistry()
+	inner, err := api.New(backend, cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &server{inner, t}
+
+	agent := r.Fed.Agent("ada", r.Now)
+	proof := string(agent.Sign("session.open", opening("s"), "").Canonical())
+
+	v := visitor{peer: agent.Key}
+	v.ask(s, http.MethodPost, "/v1/proofs", proof)
+	v.ask(s, http.MethodPost, "/v1/proofs", proof+"\n"+proof, "Content-Type", client.MediaNDJSON)
+
+	if backend.count != 3 {
+		t.Errorf("%d proofs came decoded, want all 3", backend.count)
 	}
 }

@@ -1,0 +1,40 @@
+package submit
+
+import (
+	"context"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/submit/decoded"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+)
+
+func TestAPermittedProofIsNotDecodedAgain(t *testing.T) {
+	for _, request := range []submitRequest{{Hops: 0}, {Hops: 1}} {
+		synctest.Test(t, func(t *testing.T) {
+			var checked []*pci.Envelope
+			refuseFirst := func(ctx context.Context, _ peer.ID, _ Credentials, raw []byte) *pci.Reject {
+				envelope, _ := decoded.From(ctx).Add(raw)
+				checked = append(checked, envelope)
+				if len(checked) == 1 {
+					return &pci.Reject{Code: pci.RejectRoleViolation}
+				}
+				return nil
+			}
+			c := newCast(t, 1, 1, func(cfg *Config) { cfg.Permit = refuseFirst })
+			c.lead(0)
+
+			request.Proofs = c.proofs(3)
+			_, err := c.queues[0].answerPermitted(t.Context(), c.Nodes[1].Host.ID(), p2p.Member, sourceName{}, &request)
+
+			proposed := slices.Concat(c.regions[0].calls()...)
+			if err != nil || !slices.Equal(proposed, checked[1:]) {
+				t.Errorf("after %d hops: proposed %v (%v), want %v", request.Hops, proposed, err, checked[1:])
+			}
+		})
+	}
+}
