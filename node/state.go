@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/storage/recall"
 )
 
 // state opens the node's state machine and has the current one.
@@ -111,6 +112,21 @@ func (o *sharedMachine) Close() error             { return o.close() }
 
 // Changed returns a channel that is closed when the ledger changes.
 func (s *state) Changed() <-chan struct{} { return s.node.feed.Changed() }
+
+// Erasures lists the erasures of the entries from an index on. It fails on a node that is no voter.
+func (s *state) Erasures(from int64) ([]fsm.Erasure, error) {
+	machine, release, err := s.Acquire()
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+
+	voter, ok := machine.(*fsm.Stored)
+	if !ok {
+		return nil, recall.ErrNoVoter
+	}
+	return voter.Erasures(from)
+}
 
 // verify checks a state that another voter has sent, before it is installed.
 func (s *state) verify(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error) {

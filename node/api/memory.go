@@ -99,6 +99,10 @@ func (s *Server) fromMemories(r *http.Request, read func(ctx context.Context, si
 		case err != nil:
 			err = &Unavailable{Reason: "The index of memories is being built, or cannot be read; the node's log says which", Err: err}
 		}
+
+		if list, ok := x.(wire.MemoryList); ok && err == nil {
+			return indexReply(list, list.Behind)
+		}
 		return jsonReply(x, err)
 	})
 }

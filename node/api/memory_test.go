@@ -32,13 +32,24 @@ type memories struct {
 	region   *testregion.Region
 	texts    *textstore.Store
 	follower *recall.Follower
+	stall    func() // called in each step of the follower, if set
 	operator *testfed.Sender
 	agents   map[string]*testfed.Sender
 }
 
 func (m *memories) View() (*fsm.View, error) { return m.region.Machine.View() }
 func (m *memories) Changed() <-chan struct{} { return nil }
-func (m *memories) TextsArrived() int64      { return m.texts.Arrived() }
+
+func (m *memories) Erasures(from int64) ([]fsm.Erasure, error) {
+	return m.region.Machine.Erasures(from)
+}
+
+func (m *memories) TextsArrived() int64 {
+	if m.stall != nil {
+		m.stall()
+	}
+	return m.texts.Arrived()
+}
 
 func (m *memories) TextsFrom(first, last, bytesMax int64) ([]textstore.Record, int64, error) {
 	return m.texts.From(first, last, bytesMax)
@@ -306,6 +317,45 @@ func FuzzMemoryQuery(f *testing.F) {
 		m.store("alice", "person", marker, "")
 		if got := (visitor{peer: testfed.Key("agent-bob")}).recalled(m.serve(api.Config{}), " "+query); !slices.Contains([]string{"", "400", "413"}, got) {
 			t.Errorf("the answer is %q", got)
+		}
+	})
+}
+
+func TestAnIndexOfMemoriesThatIsBehindAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMemories(t)
+		s := m.serve(api.Config{})
+		alice := visitor{peer: testfed.Key("agent-alice")}
+		m.store("alice", "person", "kept", "")
+		forgotten := m.store("alice", "person", "forgotten", "")
+		m.store("bob", "team:shop", "erased", "")
+		m.store("rita", "team:shop", "revoked", "")
+		if got := alice.recalled(s, `{}`); got != "revoked erased forgotten kept" {
+			t.Fatalf("a current index gives %q", got)
+		}
+
+		// The follower gets stuck in its turn, before four entries.
+		m.region.Accept(m.agents["alice"].Sign("memory.forget", map[string]any{"region": "a", "memory": forgotten}, ""))
+		m.region.Accept(m.operator.Sign("text.erase", map[string]any{"region": "a", "agent_id": "bob"}, ""))
+		m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
+		m.store("alice", "person", "new", "")
+		resume := make(chan struct{})
+		m.stall = func() { <-resume }
+		go m.follower.Get(t.Context(), 0, nil, forgotten)
+		synctest.Wait()
+
+		if got := alice.recalled(s, `{}`); got != "kept" {
+			t.Errorf("an index that is behind gives %q, want only the memory that was kept", got)
+		}
+		w := alice.ask(s, http.MethodPost, "/v1/memories/search", `{}`, "Content-Type", wire.MediaJSON)
+		if w.Header().Get(wire.HeaderIndexBehind) != "4" || !strings.Contains(w.Body.String(), `"entries":4,`) {
+			t.Errorf("the answer is %v, %s; want 4 missing entries", w.Header(), w.Body)
+		}
+
+		close(resume)
+		synctest.Wait()
+		if got := alice.recalled(s, `{}`); got != "new kept" {
+			t.Errorf("after catching up, the index gives %q", got)
 		}
 	})
 }

@@ -42,6 +42,8 @@ type MemoryQuery struct {
 // MemoryList is a list of memories.
 type MemoryList struct {
 	Memories []Memory `json:"memories"`
+
+	Behind *IndexLag `json:"behind,omitempty"` // set if the index lacks the newest entries
 }
 
 // MemoryHistory is a memory with its versions.

@@ -127,10 +127,15 @@ func (b *batch) erase(e fsm.Erasure) error {
 	ids, err := b.tx.IDs()
 	for i := 0; err == nil && i < len(ids); i++ {
 		var rec *fsm.Memory
-		if rec, err = b.view.Memory(ids[i]); err == nil && (rec.Author == e.Agent || slices.Contains(e.Texts, rec.Text)) {
+		if rec, err = b.view.Memory(ids[i]); err == nil && erases(e, rec) {
 			delete(b.awaited, ids[i])
 			err = b.tx.Forget(ids[i])
 		}
 	}
 	return err
+}
+
+// erases reports whether a text.erase covers a memory that was stored before it.
+func erases(e fsm.Erasure, rec *fsm.Memory) bool {
+	return rec.Author == e.Agent || slices.Contains(e.Texts, rec.Text)
 }

@@ -3,6 +3,7 @@ package recall
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -34,10 +35,18 @@ func allows(a *fsm.Agent, scopes []string) func(key string) bool {
 	}
 }
 
-// Search searches for an agent, or for a reader if it is nil, once the index has size entries.
+// Search searches for an agent, or for a reader if it is nil, once the index has size entries. If that takes too
+// long, it answers with what the index has, and sets Behind.
 func (f *Follower) Search(ctx context.Context, size int64, a *fsm.Agent, q wire.MemoryQuery) (wire.MemoryList, error) {
 	allowed := allows(a, q.Scopes)
-	x, err := f.catchUp(ctx, size, allowed)
+	soon, cancel := context.WithTimeout(ctx, searchPatience)
+	defer cancel()
+
+	x, err := f.catchUp(soon, size, allowed)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		return f.searchBehind(ctx, allowed, q)
+	}
+
 	var found []memory.Memory
 	if err == nil && x != nil {
 		found, err = x.Search(ctx, allowed, q.Query, cmp.Or(q.Limit, wire.MemoriesDefault), time.Now())
@@ -45,7 +54,8 @@ func (f *Follower) Search(ctx context.Context, size int64, a *fsm.Agent, q wire.
 	return wire.MemoryList{Memories: shown(found...)}, err
 }
 
-// Get returns a memory by a prefix of its id, as [Follower.Search] would. Only readers see the memories of a revoked agent.
+// Get returns a memory by a prefix of its id, once the index has size entries.
+// Only readers see the memories of a revoked agent.
 func (f *Follower) Get(ctx context.Context, size int64, a *fsm.Agent, prefix string) (*wire.MemoryHistory, error) {
 	allowed := allows(a, nil)
 	x, err := f.catchUp(ctx, size, allowed)

@@ -1,6 +1,7 @@
 // Package recall keeps a voter's index of memories in step with its ledger, and reads it for a caller.
 //
-// Only accepted entries reach the index. A read sees all entries of its view, so it never shows a memory that was forgotten before.
+// Only accepted entries reach the index. A read sees all entries of its view, except a search that says how old its
+// answer is. Neither shows a memory that was forgotten before.
 // A region without memories has no index. The package does not find out who the caller is.
 package recall
 
@@ -13,6 +14,7 @@ import (
 	"math"
 	"os"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/bizra/bizra/consensus/textstore"
@@ -36,6 +38,7 @@ var ErrNoVoter = errors.New("only voters keep memories, and this node is not one
 // Ledger is a node's state.
 type Ledger interface {
 	View() (*fsm.View, error)
+	Erasures(from int64) ([]fsm.Erasure, error)
 	Changed() <-chan struct{}
 }
 
@@ -51,6 +54,8 @@ type Follower struct {
 	options memory.Options
 	ledger  Ledger
 	texts   func() Texts
+
+	bound atomic.Pointer[boundIndex] // for a search that has given up waiting for its turn
 
 	turn       chan struct{} // a lock for the rest, which a reader can give up waiting for
 	index      *memory.Index // nil until the region has a memory
@@ -182,5 +187,10 @@ func (f *Follower) open(ctx context.Context, v *fsm.View, size int64) error {
 			return err
 		}
 	}
-	return f.index.Bind(ctx, f.generation)
+	if err := f.index.Bind(ctx, f.generation); err != nil {
+		return err
+	}
+
+	f.bound.Store(&boundIndex{f.index, f.generation})
+	return nil
 }
