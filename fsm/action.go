@@ -203,7 +203,7 @@ func (a *action) read(env *pci.Envelope, region string, hasMarket bool) error {
 }
 
 // applyAction applies an action to scratch, after [Machine.judge] has checked its sender.
-func (m *Machine) applyAction(j *judgement) error {
+func (m *Machine) applyAction(j *evaluation) error {
 	act := j.act
 	switch act.name {
 	case ActionAgentRegister:

@@ -21,8 +21,8 @@ const (
 	// ApprovalsMax is the number of approvals that the state has for one agent. Another one replaces the oldest that is
 	// spent or has expired, or else the oldest. Standing approvals in force do not count, and are never replaced.
 	ApprovalsMax = 32
-	// StandingMax is the number of standing approvals that can be in force for one agent.
-	StandingMax = 64
+	// StandingApprovalsMax is the number of standing approvals that can be in force for one agent.
+	StandingApprovalsMax = 64
 )
 
 // grant is payload.data of approval.grant. That of approval.end has only the agent and the call.
@@ -99,15 +99,15 @@ func (p *approval) covers(effects []effect.Effect, rules []effect.Rule) bool {
 	}
 
 	// Otherwise any step could claim the consent of the person who approved a rule.
-	if effect.Decide(rules, effects).Decision != effect.Ask {
+	if effect.Decide(rules, effects).Verdict != effect.Ask {
 		return false
 	}
 	others := slices.DeleteFunc(slices.Clone(rules), func(r effect.Rule) bool { return r.Decision == effect.Ask && digestOfRule(&r) == p.Effects })
-	return effect.Decide(others, effects).Decision == effect.Allow
+	return effect.Decide(others, effects).Verdict == effect.Allow
 }
 
 // checkApprover checks that the sender may decide about the agent's calls.
-func (m *Machine) checkApprover(j *judgement) error {
+func (m *Machine) checkApprover(j *evaluation) error {
 	var agent Agent
 	if found, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, j.act.grant.agent), &agent); err != nil {
 		return err
@@ -202,7 +202,7 @@ func (r approvalReader) withoutVoid(agentID string) (*approvals, error) {
 }
 
 // grantApproval records a person's approval.
-func (m *Machine) grantApproval(j *judgement) error {
+func (m *Machine) grantApproval(j *evaluation) error {
 	if err := m.checkApprover(j); err != nil {
 		return err
 	}
@@ -229,7 +229,7 @@ func (m *Machine) grantApproval(j *judgement) error {
 	if !as.add(p, j.at) {
 		return nil
 	}
-	if as.standing() > StandingMax {
+	if as.standing() > StandingApprovalsMax {
 		return refuse(pci.RejectInvariantFailed, reasonApprovalsFull)
 	}
 	return save(m.enc, m.scratch, stateKeyOf(stateApproval, g.agent), as)
@@ -237,7 +237,7 @@ func (m *Machine) grantApproval(j *judgement) error {
 
 // endApproval ends the approval of a call, if it has one. The agent itself may do that, because it gains nothing by it.
 // The approval stays in the list, so that a repetition of its grant does not renew it.
-func (m *Machine) endApproval(j *judgement) error {
+func (m *Machine) endApproval(j *evaluation) error {
 	g := &j.act.grant
 	if !j.sender.isAgent() || j.sender.agent.ID != g.agent {
 		if err := m.checkApprover(j); err != nil {
@@ -293,7 +293,7 @@ func (as *approvals) add(p approval, at moment) bool {
 
 // spendApproval uses the approval that a transition or a memory names, and notes it in the ruling. It refuses the proof
 // if the approval cannot be used.
-func (m *Machine) spendApproval(j *judgement) error {
+func (m *Machine) spendApproval(j *evaluation) error {
 	agentID := j.sender.agent.ID
 	reader := m.approvalReader()
 	stored, err := reader.all(agentID)
@@ -412,8 +412,10 @@ func (v *View) Approvals(agentID string) ([]Approval, error) {
 			return nil, fmt.Errorf("approval %x of agent %q: %w", p.Call, agentID, err)
 		}
 		o := pci.ReadObject(e.Envelope.Payload.Data)
-		list = append(list, Approval{Call: p.Call, AgentID: agentID, Approver: p.Approver, Effects: effect.Read(o), UntilMillis: p.UntilMillis,
-			Rule: o.OptionalText("rule", constitution.NameBytesMax), Once: p.Once, Granted: p.Granted, Spent: p.Spent})
+		list = append(list, Approval{
+			Call: p.Call, AgentID: agentID, Approver: p.Approver, Effects: effect.Read(o), UntilMillis: p.UntilMillis,
+			Rule: o.OptionalText("rule", constitution.NameBytesMax), Once: p.Once, Granted: p.Granted, Spent: p.Spent,
+		})
 	}
 	return list, nil
 }

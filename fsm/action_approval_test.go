@@ -34,8 +34,10 @@ func grant(agent string, call int, until int64, once bool) map[string]any {
 func (r *rig) owned(id, owner string, approver bool) *testfed.Sender {
 	r.t.Helper()
 	a := r.fed.Agent(id, r.now)
-	r.want(pci.Success, r.fed.Operator("a", r.now).Sign("agent.register", map[string]any{"region": "a", "agent_id": id, "agent_type": "PAT",
-		"public_key": fmt.Sprintf("%x", a.Key.Public()), "owner": owner, "approver": approver}, "", func(d *pci.Draft) { d.Nonce = testfed.Key("owned-" + id).Seed() }))
+	r.want(pci.Success, r.fed.Operator("a", r.now).Sign("agent.register", map[string]any{
+		"region": "a", "agent_id": id, "agent_type": "PAT",
+		"public_key": fmt.Sprintf("%x", a.Key.Public()), "owner": owner, "approver": approver,
+	}, "", func(d *pci.Draft) { d.Nonce = testfed.Key("owned-" + id).Seed() }))
 	return a
 }
 
@@ -108,7 +110,7 @@ func TestApprovalIsUsed(t *testing.T) {
 	// A step that another gate refuses spends nothing.
 	r.want(pci.RejectFateViolation, alice.Sign("session.transition", without(computing("s", []effect.Effect{discardsEdits}, "approval", callID(1)), "input"), head))
 	used := r.want(pci.Success, discard(alice, "s", head, callID(1)))
-	if want := (outcome.Ruling{Rule: "edits", Decision: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss"}); used.Ruling == nil || *used.Ruling != want {
+	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss"}); used.Ruling == nil || *used.Ruling != want {
 		t.Errorf("the step has the ruling %+v, want %+v", used.Ruling, want)
 	}
 	if list, err := r.view().Approvals("alice"); err != nil || len(list) != 2 || list[0].Spent != used.Index || list[1].Spent != 0 {
@@ -246,7 +248,7 @@ func TestApprovalIsSpentOnce(t *testing.T) {
 	}
 }
 
-func standing(agent string, call int, rule string) map[string]any {
+func standingApproval(agent string, call int, rule string) map[string]any {
 	return map[string]any{"region": "a", "agent_id": agent, "call": callID(call), "rule": rule}
 }
 
@@ -254,7 +256,7 @@ func TestStandingApprovalCoversOneRule(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3, testfed.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
 	sessions := 0
-	step := func(code pci.Code, reason string, effects ...effect.Effect) *outcome.Ruling {
+	step := func(code pci.Code, reason string, effects ...effect.Effect) *outcome.RuleDecision {
 		t.Helper()
 		sessions++
 		id := fmt.Sprint("s", sessions)
@@ -264,11 +266,11 @@ func TestStandingApprovalCoversOneRule(t *testing.T) {
 		}
 		return rec.Ruling
 	}
-	r.want(pci.RejectRoleViolation, alice.Sign("approval.grant", standing("alice", 1, "edits"), ""))
+	r.want(pci.RejectRoleViolation, alice.Sign("approval.grant", standingApproval("alice", 1, "edits"), ""))
 	for _, rule := range []string{"home", "none"} {
-		wantReason(t, r.want(pci.RejectInvariantFailed, boss.Sign("approval.grant", standing("alice", 1, rule), "")), "approval-rule-unknown")
+		wantReason(t, r.want(pci.RejectInvariantFailed, boss.Sign("approval.grant", standingApproval("alice", 1, rule), "")), "approval-rule-unknown")
 	}
-	granted := boss.Sign("approval.grant", standing("alice", 1, "edits"), "")
+	granted := boss.Sign("approval.grant", standingApproval("alice", 1, "edits"), "")
 	r.want(pci.Success, granted)
 	for _, e := range []effect.Effect{discardsEdits, {Does: "delete", What: "edits", Where: "home"}} {
 		if got := step(pci.Success, "", e); got.Approval != outcome.ApprovalStanding || got.Approver != "boss" {
@@ -280,10 +282,10 @@ func TestStandingApprovalCoversOneRule(t *testing.T) {
 	step(pci.RejectFateViolation, "approval-differs", discardsEdits, production)
 	step(pci.RejectFateViolation, "fate-rule-denies", effect.Effect{Does: "delete", What: "edits", Where: "home", Whole: true})
 
-	r.want(pci.Success, alice.Sign("approval.end", without(standing("alice", 1, ""), "rule"), ""))
+	r.want(pci.Success, alice.Sign("approval.end", without(standingApproval("alice", 1, ""), "rule"), ""))
 	r.submit(granted) // anybody can send the same proof again
 	step(pci.RejectFateViolation, "approval-spent", discardsEdits)
-	r.want(pci.Success, boss.Sign("approval.grant", standing("alice", 1, "edits"), ""))
+	r.want(pci.Success, boss.Sign("approval.grant", standingApproval("alice", 1, "edits"), ""))
 	r.now += fsm.ApprovalMillisMax + oneDay
 	alice.NowMillis = r.now
 	step(pci.Success, "", discardsEdits)
@@ -293,15 +295,15 @@ func TestStandingApprovalsAreBounded(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3, testfed.Rules))
 	r.owned("alice", "acme", false)
 	boss := r.owned("boss", "acme", true)
-	for i := range fsm.StandingMax {
-		r.want(pci.Success, boss.Sign("approval.grant", standing("alice", i, "edits"), ""))
+	for i := range fsm.StandingApprovalsMax {
+		r.want(pci.Success, boss.Sign("approval.grant", standingApproval("alice", i, "edits"), ""))
 	}
-	wantReason(t, r.want(pci.RejectInvariantFailed, boss.Sign("approval.grant", standing("alice", 99, "edits"), "")), "approval-limit-reached")
+	wantReason(t, r.want(pci.RejectInvariantFailed, boss.Sign("approval.grant", standingApproval("alice", 99, "edits"), "")), "approval-limit-reached")
 	for i := range fsm.ApprovalsMax + 1 {
 		r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 100+i, r.now+minute, true), ""))
 	}
 	list, err := r.view().Approvals("alice")
-	if err != nil || len(list) != fsm.StandingMax+fsm.ApprovalsMax || list[0].Rule != "edits" || list[fsm.StandingMax-1].Rule != "edits" {
+	if err != nil || len(list) != fsm.StandingApprovalsMax+fsm.ApprovalsMax || list[0].Rule != "edits" || list[fsm.StandingApprovalsMax-1].Rule != "edits" {
 		t.Errorf("alice has %d approvals (%v), want all standing ones and %d others", len(list), err, fsm.ApprovalsMax)
 	}
 }
@@ -373,7 +375,7 @@ func TestApprovalsEndWithTheirKeys(t *testing.T) {
 		}},
 	}
 	grants := map[string]map[string]any{
-		"standing":  standing("alice", 1, "edits"),
+		"standing":  standingApproval("alice", 1, "edits"),
 		"for a day": grant("alice", 1, start+oneDay, false),
 	}
 
@@ -413,7 +415,7 @@ func TestApprovalsEndWithTheOwner(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3, testfed.Rules, openRegistration))
 	alice := r.fed.Agent("alice", r.now)
 	r.walk(alice, "first", "active")
-	r.want(pci.Success, r.owned("boss", "alice", true).Sign("approval.grant", standing("alice", 1, "edits"), ""))
+	r.want(pci.Success, r.owned("boss", "alice", true).Sign("approval.grant", standingApproval("alice", 1, "edits"), ""))
 	wantAccepted(t, r.useApproval(alice, discardsEdits))
 
 	r.registerKey(alice, "acme", false)
@@ -425,16 +427,16 @@ func TestAStolenKeyBlocksNoOtherApprover(t *testing.T) {
 	alice := r.owned("alice", "acme", false)
 	thief := r.owned("boss", "acme", true)
 	deputy := r.owned("deputy", "acme", true)
-	for call := range fsm.StandingMax {
-		r.want(pci.Success, thief.Sign("approval.grant", standing("alice", call, "edits"), ""))
+	for call := range fsm.StandingApprovalsMax {
+		r.want(pci.Success, thief.Sign("approval.grant", standingApproval("alice", call, "edits"), ""))
 	}
 
 	// This grant equals one of the thief's, but must outlast it.
-	r.want(pci.Success, deputy.Sign("approval.grant", standing("alice", 1, "edits"), ""))
+	r.want(pci.Success, deputy.Sign("approval.grant", standingApproval("alice", 1, "edits"), ""))
 	r.revokeAgent("boss")
 	wantAccepted(t, r.useApproval(alice, discardsEdits))
 
-	r.want(pci.Success, deputy.Sign("approval.grant", standing("alice", fsm.StandingMax, "edits"), ""))
+	r.want(pci.Success, deputy.Sign("approval.grant", standingApproval("alice", fsm.StandingApprovalsMax, "edits"), ""))
 }
 
 // No rule of this region asks about running code, or about a person's memory.
@@ -446,7 +448,7 @@ func TestANamedApprovalIsAlwaysChecked(t *testing.T) {
 	wantReason(t, r.useApproval(alice), "approval-unknown")
 
 	once := grant("alice", 1, r.now+minute, true)
-	for _, forOtherEffects := range []map[string]any{standing("alice", 1, "edits"), once} {
+	for _, forOtherEffects := range []map[string]any{standingApproval("alice", 1, "edits"), once} {
 		r.want(pci.Success, boss.Sign("approval.grant", forOtherEffects, ""))
 		wantReason(t, r.useApproval(alice, runsCode), "approval-differs")
 	}

@@ -71,7 +71,7 @@ func (e *Entry) Erasure() (erased Erasure, ok bool) {
 }
 
 // eraseTexts records which texts to erase. It refuses an unknown session or agent, which may be a typing error.
-func (m *Machine) eraseTexts(j *judgement) error {
+func (m *Machine) eraseTexts(j *evaluation) error {
 	if id := j.act.erase.Session; id != "" {
 		if rec, _, err := m.session(id); err != nil {
 			return err

@@ -103,7 +103,7 @@ func (m *Machine) adoptMarket(t int64) (err error) {
 	switch {
 	case err != nil:
 	case !founded:
-		m.market, err = market.Found(m.marketRecords(), *rules, t)
+		m.market, err = market.Bootstrap(m.marketRecords(), *rules, t)
 	default:
 		if _, err = m.openMarket(); err == nil {
 			err = m.market.Adopt(t, *rules)
@@ -134,7 +134,7 @@ func (m *Machine) checkSupply(next *federation.Document) error {
 
 // checkTraders keeps agents that registered themselves out of the market. Their names cost nothing, so one person could collect
 // many shares of the tax. Such an agent also chose its owner's name, which may be that of somebody else's account.
-func (m *Machine) checkTraders(j *judgement) error {
+func (m *Machine) checkTraders(j *evaluation) error {
 	if j.sender.agent.SelfRegistered {
 		return refuse(pci.RejectADLInvalidTx, reasonSelfRegistered)
 	}
@@ -154,7 +154,7 @@ func (m *Machine) checkTraders(j *judgement) error {
 }
 
 // applyTrade applies a market action.
-func (m *Machine) applyTrade(j *judgement) error {
+func (m *Machine) applyTrade(j *evaluation) error {
 	defer m.leave(m.enter(LayerMarket))
 	mk, err := m.openMarket()
 	if err != nil {
@@ -187,7 +187,7 @@ func (m *Machine) applyTrade(j *judgement) error {
 }
 
 // checkLicences refuses a transition that uses more of a resource than its agent's owner has licences for.
-func (m *Machine) checkLicences(j *judgement) error {
+func (m *Machine) checkLicences(j *evaluation) error {
 	needs := j.act.needs
 	if needs.quantity == 0 {
 		return nil
@@ -223,9 +223,11 @@ func (m *Machine) settleDue(t int64) error {
 func epochKey(number int64) []byte { return numbered(keyEpoch, number) }
 
 func epochOf(h *market.Head, s *market.Settlement) *outcome.Epoch {
-	return &outcome.Epoch{Number: h.Epoch, Epochs: s.Epochs, Tax: s.Tax, PaidOut: s.PaidOut, Each: s.Each, Lapsed: s.Lapsed, Revoked: s.Revoked,
+	return &outcome.Epoch{
+		Number: h.Epoch, Epochs: s.Epochs, Tax: s.Tax, PaidOut: s.PaidOut, Each: s.Each, Lapsed: s.Lapsed, Revoked: s.Revoked,
 		Floor: s.Floor, Lifted: s.Lifted, Cap: s.Cap, Lowered: s.Lowered, GiniBefore: s.Before.Millionths(), GiniAfter: s.After.Millionths(),
-		Holders: s.After.Holders(), Declared: s.After.Total(), Treasury: h.Treasury, Pot: h.Pot}
+		Holders: s.After.Holders(), Declared: s.After.Total(), Treasury: h.Treasury, Pot: h.Pot,
+	}
 }
 
 func (m *Machine) settle(mk *market.Market, t int64) error {

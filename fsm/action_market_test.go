@@ -84,7 +84,7 @@ func (r *rig) trades(id, owner string, gpu int64) {
 	r.want(pci.Success, w.agent.Sign("market.issue", inMarket("resource", "gpu", "quantity", gpu, "price_micro", 5*credit), "", func(d *pci.Draft) { d.Nonce = [32]byte{43} }))
 }
 
-func (r *rig) market() *fsm.MarketStanding {
+func (r *rig) market() *fsm.MarketStatus {
 	r.t.Helper()
 	s, err := r.view().Market()
 	if err != nil {
@@ -152,8 +152,10 @@ func TestNoMarketWithoutRules(t *testing.T) {
 	a := r.trader("alice")
 	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
 	size := r.size()
-	for _, e := range []*pci.Envelope{a.issue("gpu", 1, credit), a.buy(0, credit, credit), a.reassess(0, credit), a.sign("market.release", "licence", 0), a.grant(credit),
-		a.agent.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head)} {
+	for _, e := range []*pci.Envelope{
+		a.issue("gpu", 1, credit), a.buy(0, credit, credit), a.reassess(0, credit), a.sign("market.release", "licence", 0), a.grant(credit),
+		a.agent.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head),
+	} {
 		if rec := r.want(pci.RejectSchema, e); rec.HasEntry || !strings.Contains(rec.Message(), "has no market") {
 			t.Errorf("%s: %+v", e.Payload.Action, rec)
 		}
@@ -204,8 +206,14 @@ func TestMarketDataIsChecked(t *testing.T) {
 	}
 	refuse("unknown resource", "market.issue", changed(good["market.issue"], "resource", "tpu"), "")
 	refuse("owner", "market.pay", changed(good["market.pay"], "to", "a:b"), "")
-	for _, res := range []any{"gpu", map[string]any{}, map[string]any{"type": "gpu"}, map[string]any{"type": "tpu", "quantity": 1},
-		map[string]any{"type": "gpu", "quantity": 0}, map[string]any{"type": "gpu", "quantity": 1, "more": 1}} {
+	for _, res := range []any{
+		"gpu",
+		map[string]any{},
+		map[string]any{"type": "gpu"},
+		map[string]any{"type": "tpu", "quantity": 1},
+		map[string]any{"type": "gpu", "quantity": 0},
+		map[string]any{"type": "gpu", "quantity": 1, "more": 1},
+	} {
 		refuse("resource", "session.transition", to("s", "active", "resource", res), head)
 	}
 	if tried < 50 {

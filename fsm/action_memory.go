@@ -71,7 +71,7 @@ func (m *Machine) memory(id string) (rec Memory, err error) {
 }
 
 // storeMemory records a memory. The rules come last, so that nobody is asked to approve a memory that cannot be stored.
-func (m *Machine) storeMemory(j *judgement) error {
+func (m *Machine) storeMemory(j *evaluation) error {
 	s, agent, digest := &j.act.memory, &j.sender.agent, j.env.Digest()
 	id := hexOf(digest[:])
 	rec := Memory{MemoryText: MemoryText{agent.ID, s.Text}, Owner: agent.Payer(), Scope: s.Scope, Replaces: s.Replaces, Version: 1}
@@ -117,9 +117,9 @@ func (m *Machine) replaceMemory(id string, rec *Memory) error {
 
 // judgeMemory applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
 // An approval that the memory names must be valid even if no rule asks, see [action.usesApproval].
-func (m *Machine) judgeMemory(j *judgement) error {
+func (m *Machine) judgeMemory(j *evaluation) error {
 	w := &j.act.work
-	ruling, reason := w.ruling(m.constitution.Rules)
+	ruling, reason := w.ruleDecision(m.constitution.Rules)
 	j.out.Ruling = ruling
 
 	switch {
@@ -139,7 +139,7 @@ func (s *sender) mayForget(rec *Memory) bool {
 
 // forgetMemory erases a memory and those that it replaced, back to the first one that the sender may not forget.
 // The outcome's record names the oldest, so that a backup can tell from the entries alone which texts to erase.
-func (m *Machine) forgetMemory(j *judgement) error {
+func (m *Machine) forgetMemory(j *evaluation) error {
 	var erased Erasure
 	for id := j.act.forget; id != ""; {
 		rec, err := m.memory(id)

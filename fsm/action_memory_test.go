@@ -32,7 +32,7 @@ func memoryGrant(agent string, s memory.Store, until int64) map[string]any {
 	return map[string]any{"region": "a", "agent_id": agent, "call": s.Call(), "effects": asMembers(memory.Effects(s.Scope)), "until": until, "once": false}
 }
 
-func memoryRule(decision effect.Decision, where ...string) func(*federation.Document) {
+func memoryRule(decision effect.Verdict, where ...string) func(*federation.Document) {
 	return func(d *federation.Document) {
 		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{Name: "memory", Decision: decision, Message: "Not here.", Match: effect.Match{What: []string{"memory"}, Where: where}})
 	}

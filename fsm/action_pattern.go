@@ -28,7 +28,7 @@ type offered struct {
 }
 
 // elevatePattern adds an agent's pattern to the region's offer. If that is full, the agent with the most places loses its oldest.
-func (m *Machine) elevatePattern(j *judgement) error {
+func (m *Machine) elevatePattern(j *evaluation) error {
 	var o offer
 	key, p := stateKeyOf(stateOffer, ""), &j.act.elevated
 	if _, err := load(m.enc, m.txn, key, &o); err != nil {
@@ -49,7 +49,7 @@ func (m *Machine) elevatePattern(j *judgement) error {
 }
 
 // reportPatterns replaces the offer of a child's region. It drops the counts that the child claims.
-func (m *Machine) reportPatterns(j *judgement) error {
+func (m *Machine) reportPatterns(j *evaluation) error {
 	var last offer
 	key := stateKeyOf(stateOffer, j.env.Sender.AgentID)
 	if found, err := load(m.enc, m.txn, key, &last); err != nil {

@@ -60,7 +60,7 @@ func (m *Machine) checkAbandoned(a *abandonment) error {
 }
 
 // recoverRegion continues the region from a survivor's disk.
-func (m *Machine) recoverRegion(j *judgement) error {
+func (m *Machine) recoverRegion(j *evaluation) error {
 	if len(m.doc.Regions) == 1 {
 		return m.adoptDocument(j)
 	}
@@ -75,7 +75,7 @@ func (m *Machine) recoverRegion(j *judgement) error {
 }
 
 // keepOnlyVoter makes the survivor the only voter. The other voters are removed, so their keys can never vote again.
-func (m *Machine) keepOnlyVoter(j *judgement) error {
+func (m *Machine) keepOnlyVoter(j *evaluation) error {
 	survivor := j.act.adopt.abandons.survivor
 	vs, err := votersOf(m.enc, m.scratch)
 	if err != nil {

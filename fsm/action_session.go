@@ -17,7 +17,7 @@ func refuse(code pci.Code, reason string) error { return &pci.Reject{Code: code,
 
 // checkTip reads the session of a proof, and refuses a step that does not build on one of its tips. It runs before all gates
 // that make an entry or count against the agent. So the steps that were signed ahead of a refused one leave no trace.
-func (m *Machine) checkTip(j *judgement) (err error) {
+func (m *Machine) checkTip(j *evaluation) (err error) {
 	st := &j.act.step
 	if st.Session == "" {
 		return nil
@@ -38,7 +38,7 @@ func (m *Machine) checkTip(j *judgement) (err error) {
 
 // applySession opens a session or adds a step to one, after [Machine.checkTip]. It runs the gates ROLE and STATE of sessions,
 // NTU, FATE, INVARIANT and BUDGET, and checks licences.
-func (m *Machine) applySession(j *judgement) (err error) {
+func (m *Machine) applySession(j *evaluation) (err error) {
 	st, rec := &j.act.step, j.session
 	st.Index = m.log.Size()
 	if st.Type == session.Genesis {
@@ -91,7 +91,7 @@ func (m *Machine) applySession(j *judgement) (err error) {
 	return m.addSpent(j)
 }
 
-func (m *Machine) step(j *judgement) (_ *session.Session, err error) {
+func (m *Machine) step(j *evaluation) (_ *session.Session, err error) {
 	defer m.leave(m.enter(LayerSession))
 	st := &j.act.step
 	if st.Type == session.Rollback {
@@ -104,7 +104,7 @@ func (m *Machine) step(j *judgement) (_ *session.Session, err error) {
 
 // openSession opens a session. Its first proof names the federation document, and every later one names an earlier proof.
 // So no step of a session is valid in another federation.
-func (m *Machine) openSession(j *judgement) error {
+func (m *Machine) openSession(j *evaluation) error {
 	if j.env.Payload.StateHash != hexOf(m.head.DocumentDigest[:]) {
 		return refuse(pci.RejectPolicyMismatch, session.ReasonOtherDocument)
 	}

@@ -54,8 +54,10 @@ func JoinDraft(d *federation.Document, region string, token [32]byte, node pci.S
 		return pci.Draft{}, fmt.Errorf("sign as the new node: %w", err)
 	}
 	data, err := pci.FromGo(map[string]any{"region": region, "node": federation.Key(node.Public()).String(), "node_signature": hexOf(consent[:])})
-	return pci.Draft{AgentType: pci.AgentSAT, AgentID: tokenID(token), Action: ActionMemberJoin, Data: data,
-		PolicyHash: d.Constitution.PolicyHash(), IhsanScore: 1, SNRScore: 1}, err
+	return pci.Draft{
+		AgentType: pci.AgentSAT, AgentID: tokenID(token), Action: ActionMemberJoin, Data: data,
+		PolicyHash: d.Constitution.PolicyHash(), IhsanScore: 1, SNRScore: 1,
+	}, err
 }
 
 func (a *action) readInvite(o *pci.Object) {
@@ -80,7 +82,7 @@ func readHex(o *pci.Object, name string, into []byte) {
 func tokenKey(token [32]byte) []byte { return stateKeyOf(stateToken, string(token[:])) }
 
 // inviteMember records a new token. The digest keeps the proof from being replayed in another federation of the same operator.
-func (m *Machine) inviteMember(j *judgement) error {
+func (m *Machine) inviteMember(j *evaluation) error {
 	invite := &j.act.member
 	if invite.document != m.head.DocumentDigest {
 		return refuse(pci.RejectInvariantFailed, reasonDocumentDiffers)
@@ -95,7 +97,7 @@ func (m *Machine) inviteMember(j *judgement) error {
 }
 
 // findToken is findSender for member.join. Its refusals make no entry, so an old token cannot fill the ledger.
-func (m *Machine) findToken(j *judgement) (sender, error) {
+func (m *Machine) findToken(j *evaluation) (sender, error) {
 	key, join, t := j.env.Sender.PublicKey, &j.act.member, new(Token)
 	found, err := load(m.enc, m.txn, tokenKey(key), t)
 	switch {
@@ -118,7 +120,7 @@ func (m *Machine) findToken(j *judgement) (sender, error) {
 }
 
 // joinMember records which node has used the token.
-func (m *Machine) joinMember(j *judgement) error {
+func (m *Machine) joinMember(j *evaluation) error {
 	t := j.sender.token
 	t.Used, t.Node = true, j.act.member.node
 	return save(m.enc, m.scratch, tokenKey(j.env.Sender.PublicKey), t)

@@ -31,23 +31,23 @@ func TestGateAgreesWithTheRegion(t *testing.T) {
 			r := newRig(t, testfed.New(1, 3, func(d *federation.Document) { d.Constitution = law }))
 			w := r.worker("alice")
 			random := rand.New(rand.NewPCG(1, 2))
-			decided := map[gate.Decision]int{}
+			decided := map[gate.DecidedBy]int{}
 			for i := range 2000 {
 				env := w.random(random)
 				v, err := gate.Predict(&law, env.Payload.Action, env.Payload.Data, gate.Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash})
 				if err != nil {
 					t.Fatalf("step %d: %v", i, err)
 				}
-				decided[v.Decision]++
+				decided[v.DecidedBy]++
 				rec := r.submit(env)[0]
 				if rec.Accepted() {
 					w.head = rec.Head
 					w.next++
 				}
-				if want := codeOf(v.Decision); rec.Code != want || v.Decision == gate.ByRule && rec.Reason != v.Step.Reason {
-					t.Errorf("step %d: the gate says %s, and the region %v: %s", i, v.Decision, rec.Code, rec.Message())
+				if want := codeOf(v.DecidedBy); rec.Code != want || v.DecidedBy == gate.ByRule && rec.Reason != v.Step.Reason {
+					t.Errorf("step %d: the gate says %s, and the region %v: %s", i, v.DecidedBy, rec.Code, rec.Message())
 				}
-				if rec.Fate != nil && !reflect.DeepEqual(*rec.Fate, v.Step.Scores) || v.Decision != gate.BySNR && v.Decision != gate.ByScores && !reflect.DeepEqual(rec.Ruling, v.Step.Ruling) {
+				if rec.Fate != nil && !reflect.DeepEqual(*rec.Fate, v.Step.Scores) || v.DecidedBy != gate.BySNR && v.DecidedBy != gate.ByScores && !reflect.DeepEqual(rec.Ruling, v.Step.RuleDecision) {
 					t.Errorf("step %d: the gate has %+v, the region %+v and %+v", i, v.Step, rec.Ruling, rec.Fate)
 				}
 				r.now += 100
@@ -86,7 +86,7 @@ func asMembers(effects []effect.Effect) []any {
 	return list
 }
 
-func codeOf(d gate.Decision) pci.Code {
+func codeOf(d gate.DecidedBy) pci.Code {
 	switch d {
 	case gate.ByNone:
 		return pci.Success

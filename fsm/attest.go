@@ -39,20 +39,20 @@ type RefusalReason string
 
 // The refusals.
 const (
-	RefusedUnfounded   RefusalReason = "unfounded"   // the region has no ledger yet
-	RefusedDocument    RefusalReason = "document"    // another version of the federation document is in force
-	RefusedOrigin      RefusalReason = "origin"      // the document has no such region, or the command is about this region
-	RefusedEvidence    RefusalReason = "evidence"    // the origin signed contradicting checkpoints, so it gets no votes
-	RefusedNote        RefusalReason = "note"        // the note is not a checkpoint that the origin signed
-	RefusedSmaller     RefusalReason = "smaller"     // the region is bound to a checkpoint with more entries
-	RefusedOther       RefusalReason = "other"       // the region is bound to another checkpoint of the same size
-	RefusedConsistency RefusalReason = "consistency" // the proof does not show that the checkpoint extends the one that the region is bound to
-	RefusedTime        RefusalReason = "time"        // log time goes back
-	RefusedSeal        RefusalReason = "seal"        // the region has no such seal, or the certificate is about another text
-	RefusedNoEvidence  RefusalReason = "no-evidence" // the evidence does not show contradicting checkpoints
-	RefusedLocks       RefusalReason = "locks"       // the region has not taken over the other regions' locks on the origin
-	RefusedKeys        RefusalReason = "keys"        // this region needs new keys, see [View.NeedsKeys]
-	RefusedTaken       RefusalReason = "taken"       // the checkpoint does not extend one that the region took over
+	RefusedNotBootstrapped RefusalReason = "unfounded"   // the region has no ledger yet
+	RefusedDocument        RefusalReason = "document"    // another version of the federation document is in force
+	RefusedOrigin          RefusalReason = "origin"      // the document has no such region, or the command is about this region
+	RefusedEvidence        RefusalReason = "evidence"    // the origin signed contradicting checkpoints, so it gets no votes
+	RefusedNote            RefusalReason = "note"        // the note is not a checkpoint that the origin signed
+	RefusedSmaller         RefusalReason = "smaller"     // the region is bound to a checkpoint with more entries
+	RefusedOther           RefusalReason = "other"       // the region is bound to another checkpoint of the same size
+	RefusedConsistency     RefusalReason = "consistency" // the proof does not show that the checkpoint extends the one that the region is bound to
+	RefusedTime            RefusalReason = "time"        // log time goes back
+	RefusedSeal            RefusalReason = "seal"        // the region has no such seal, or the certificate is about another text
+	RefusedNoEvidence      RefusalReason = "no-evidence" // the evidence does not show contradicting checkpoints
+	RefusedLocks           RefusalReason = "locks"       // the region has not taken over the other regions' locks on the origin
+	RefusedKeys            RefusalReason = "keys"        // this region needs new keys, see [View.NeedsKeys]
+	RefusedTaken           RefusalReason = "taken"       // the checkpoint does not extend one that the region took over
 )
 
 // Attested is the result of a command of attestation.
@@ -154,7 +154,7 @@ func (m *Machine) vote(c *voteCommand, res *Attested) (RefusalReason, error) {
 // votedFor returns the region that a vote is for, or why this region cannot vote for it.
 func (m *Machine) votedFor(c *voteCommand) (*federation.Region, RefusalReason, error) {
 	if m.doc == nil {
-		return nil, RefusedUnfounded, nil
+		return nil, RefusedNotBootstrapped, nil
 	}
 	if c.Document != m.head.Document {
 		return nil, RefusedDocument, nil
@@ -207,7 +207,7 @@ func (l *Lock) empty() bool { return len(l.Notes) == 0 && len(l.Taken) == 0 }
 func (m *Machine) certify(c *certifyCommand, res *Attested) (RefusalReason, error) {
 	res.Statement, res.Number = StatedCertificate, c.Number
 	if m.doc == nil {
-		return RefusedUnfounded, nil
+		return RefusedNotBootstrapped, nil
 	}
 	s, err := sealAt(m.enc, m.txn, c.Number)
 	if errors.Is(err, ErrNotFound) {
@@ -299,7 +299,7 @@ func (m *Machine) sealsWaiting() (bool, error) {
 func (m *Machine) recordEvidence(c *evidenceCommand, res *Attested) (RefusalReason, error) {
 	res.Statement, res.Origin = StatedEvidence, c.Origin
 	if m.doc == nil {
-		return RefusedUnfounded, nil
+		return RefusedNotBootstrapped, nil
 	}
 	origin, ok := m.doc.Region(c.Origin)
 	if !ok {

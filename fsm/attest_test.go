@@ -43,8 +43,10 @@ func (o *origin) atBy(region string, size int64, change ...func(*checkpoint.Chec
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	c := &checkpoint.Checkpoint{Origin: o.fed.Document.Origin(region), Size: size, Root: root, State: [32]byte{byte(size)}, TimeMillis: start + size,
-		Document: o.fed.Document.Version, DocumentDigest: o.fed.Document.Digest()}
+	c := &checkpoint.Checkpoint{
+		Origin: o.fed.Document.Origin(region), Size: size, Root: root, State: [32]byte{byte(size)}, TimeMillis: start + size,
+		Document: o.fed.Document.Version, DocumentDigest: o.fed.Document.Digest(),
+	}
 	for _, f := range change {
 		f(c)
 	}
@@ -152,9 +154,9 @@ func TestVoteOnNothing(t *testing.T) {
 	r.attest(fsm.EncodeVote("b", 1, o.at(7), nil), "")
 	empty := &rig{t: t, fed: fed, st: store.NewMemory()}
 	empty.open()
-	empty.attest(fsm.EncodeVote("b", 1, o.at(7), nil), fsm.RefusedUnfounded)
-	empty.attest(fsm.EncodeCertify(0, o.at(7)), fsm.RefusedUnfounded)
-	empty.attest(fsm.EncodeEvidence("b", nil), fsm.RefusedUnfounded)
+	empty.attest(fsm.EncodeVote("b", 1, o.at(7), nil), fsm.RefusedNotBootstrapped)
+	empty.attest(fsm.EncodeCertify(0, o.at(7)), fsm.RefusedNotBootstrapped)
+	empty.attest(fsm.EncodeEvidence("b", nil), fsm.RefusedNotBootstrapped)
 	if _, err := empty.view().Lock("b"); !errors.Is(err, fsm.ErrNotFound) {
 		t.Fatal(err)
 	}

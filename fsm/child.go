@@ -157,7 +157,7 @@ func (a *action) readChild(o *pci.Object) {
 	}
 }
 
-func (m *Machine) registerChild(j *judgement) error {
+func (m *Machine) registerChild(j *evaluation) error {
 	c := &childRecord{Name: j.act.child.name}
 	if taken, err := has(m.scratch, stateKeyOf(stateChild, c.Name)); err != nil {
 		return err
@@ -198,7 +198,7 @@ func (m *Machine) child(name string) (*childRecord, error) {
 	return c, err
 }
 
-func (m *Machine) removeChild(j *judgement) error {
+func (m *Machine) removeChild(j *evaluation) error {
 	c, err := m.child(j.act.child.name)
 	if err != nil {
 		return err
@@ -212,7 +212,7 @@ func (m *Machine) removeChild(j *judgement) error {
 }
 
 // adoptChild follows a child to its next document.
-func (m *Machine) adoptChild(j *judgement) error {
+func (m *Machine) adoptChild(j *evaluation) error {
 	c, a := j.sender.child.record, &j.act.child.adoption
 
 	// Anybody can send this proof, so it is refused before any document is parsed.
@@ -333,7 +333,7 @@ func (m *Machine) setChildKeys(c *childRecord, keys []childKeys, t int64) error 
 }
 
 // anchorChild accepts a certificate of the sender's ledger. The signatures are checked last, because they cost the most.
-func (m *Machine) anchorChild(j *judgement) error {
+func (m *Machine) anchorChild(j *evaluation) error {
 	from, a := j.sender.child, &j.act.child
 	last, signers := &from.ledger.Last, from.record.signers()
 	c, err := UnverifiedCheckpoint(a.certificate)

@@ -21,10 +21,10 @@ import (
 
 // worst is the most expensive proof of one kind within the limits of its form.
 type worst struct {
-	name string
-	law  func(*federation.Document)
-	sign func(r *rig, a *testfed.Sender, id string) *pci.Envelope // for a session of that id, after what it needs
-	code pci.Code
+	name         string
+	constitution func(*federation.Document)
+	sign         func(r *rig, a *testfed.Sender, id string) *pci.Envelope // for a session of that id, after what it needs
+	code         pci.Code
 	// The most that Apply may read from the store, right after a start. 0 means usualReads and usualBytes.
 	reads int
 	bytes int // written beside the envelope
@@ -51,8 +51,10 @@ func manyRules(d *federation.Document) {
 	}
 	d.Constitution.Labels, d.Constitution.Rules = labels, nil
 	for i := range constitution.RulesMax {
-		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{Name: fmt.Sprintf("r%d", i), Decision: effect.Deny, Message: "No.",
-			Match: effect.Match{Does: effect.Verbs(), What: effect.Things(), Where: effect.Places(), Label: names}})
+		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{
+			Name: fmt.Sprintf("r%d", i), Decision: effect.Deny, Message: "No.",
+			Match: effect.Match{Does: effect.Verbs(), What: effect.Things(), Where: effect.Places(), Label: names},
+		})
 	}
 }
 
@@ -136,9 +138,11 @@ func costliest() []worst {
 		{name: "most characters", sign: step("computing", "input", runes(14<<10))},
 		{name: "deepest input", sign: step("computing", "input", slices.Repeat([]any{deep}, 700))},
 		{name: "longest numbers", sign: step("computing", "input", slices.Repeat([]any{2.2250738585072011e-308}, 1800))},
-		{name: "most rules and effects", law: manyRules, sign: step("computing", "operation_type", "execute", "effects", manyEffects())},
-		{name: "most words", law: byWords, code: pci.RejectFateViolation,
-			sign: step("active", "intent", distinct(0x100), "operation", distinct(0x1000))},
+		{name: "most rules and effects", constitution: manyRules, sign: step("computing", "operation_type", "execute", "effects", manyEffects())},
+		{
+			name: "most words", constitution: byWords, code: pci.RejectFateViolation,
+			sign: step("active", "intent", distinct(0x100), "operation", distinct(0x1000)),
+		},
 		{name: "session.branch", bytes: sessionBytes, sign: func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
 			return a.Sign("session.branch", map[string]any{"session": id, "name": strings.Repeat("n", session.NameBytesMax)}, branched(r, a, id, 1)[0])
 		}},
@@ -167,7 +171,7 @@ func costliest() []worst {
 			}
 			return next(99)
 		}},
-		{name: "market.buy", reads: 2*market.LicencesMax + usualReads, law: testfed.Market, sign: func(r *rig, _ *testfed.Sender, id string) *pci.Envelope {
+		{name: "market.buy", reads: 2*market.LicencesMax + usualReads, constitution: testfed.Market, sign: func(r *rig, _ *testfed.Sender, id string) *pci.Envelope {
 			buyer, seller := r.trader("buyer-of-"+id), r.trader("seller-of-"+id)
 			r.want(pci.Success, seller.grant(1000*credit))
 			r.want(pci.Success, buyer.grant(1000*credit))
@@ -205,7 +209,7 @@ func fresh(id string, n int) func(*pci.Draft) {
 
 // prepared is a region with an agent that is about to send the costliest proof.
 func (w *worst) prepared(t testing.TB, st store.Store) (*rig, *testfed.Sender) {
-	law := w.law
+	law := w.constitution
 	if law == nil {
 		law = testfed.DefaultRules
 	}

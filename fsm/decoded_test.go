@@ -88,8 +88,8 @@ func TestTransitionAllocations(t *testing.T) {
 	}
 }
 
-// TestCopyComparesEveryByte damages the entry of a transition at each place. A copy does not parse its outcome.
-func TestCopyComparesEveryByte(t *testing.T) {
+// TestMirrorComparesEveryByte damages the entry of a transition at each place. A copy does not parse its outcome.
+func TestMirrorComparesEveryByte(t *testing.T) {
 	r := newRig(t, testfed.New(1, 1, testfed.DefaultRules, testfed.Open))
 	agent := r.fed.Agent("agent", start)
 	opened := r.want(pci.Success, agent.Sign("session.open", open("s"), ""))

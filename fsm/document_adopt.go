@@ -39,7 +39,7 @@ type unrecorded struct{ reject *pci.Reject }
 func (w unrecorded) Error() string { return w.reject.Error() }
 
 // adoptDocument adopts the document that a proof names. Several regions choose it together instead: see document_choice.go.
-func (m *Machine) adoptDocument(j *judgement) error {
+func (m *Machine) adoptDocument(j *evaluation) error {
 	a := &j.act.adopt
 	if len(m.doc.Regions) > 1 {
 		if err := m.checkNewcomer(j); err != nil {
@@ -67,7 +67,7 @@ func (m *Machine) adoptDocument(j *judgement) error {
 }
 
 // signedDocument returns the document that came with a proof, if the signers of the proof may adopt it.
-func (m *Machine) signedDocument(j *judgement) (*federation.Document, error) {
+func (m *Machine) signedDocument(j *evaluation) (*federation.Document, error) {
 	next, err := m.nextDocument(&j.act.adopt)
 	if err != nil {
 		return nil, err

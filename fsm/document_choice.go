@@ -132,7 +132,7 @@ func (c *Choice) Round() int64 {
 
 // approveDocument records that an operator approves the next document. A faulty document is refused without an entry,
 // because re-executing the entry would need the document.
-func (m *Machine) approveDocument(j *judgement) error {
+func (m *Machine) approveDocument(j *evaluation) error {
 	a := &j.act.adopt
 	if len(m.doc.Regions) == 1 {
 		return refuse(pci.RejectInvariantFailed, reasonOneRegion)

@@ -14,7 +14,7 @@ import (
 // A third region needs no such rule, because two of three regions choose a document.
 
 // checkNewcomer refuses federation.adopt in a federation of several regions, unless its sender may remove a newcomer.
-func (m *Machine) checkNewcomer(j *judgement) error {
+func (m *Machine) checkNewcomer(j *evaluation) error {
 	needsQuorum := refuse(pci.RejectQuorumFailed, reasonNeedsQuorum)
 	if !m.doc.MayRemoveNewcomer(m.cfg.Region, j.env.Sender.PublicKey) {
 		return needsQuorum

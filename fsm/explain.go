@@ -33,7 +33,7 @@ func (r *Receipt) explain() string {
 	case fromRules(r.Reason):
 		return explainRules(r.Ruling, r.Reason, r.RuleMessage)
 	case r.Reason == reasonFate && r.Fate != nil:
-		return explainVerdict(r.Fate)
+		return explainScoreDecision(r.Fate)
 	case r.Reason == reasonBudgetOver && r.Budget != nil && r.Budget.Over != nil:
 		o := r.Budget.Over
 		return fmt.Sprintf("data.use.%s is %d, but only %d is left of the %v budget of this line of work (task %v). Use less, or go back to active and then to computing, which allocates a new budget.",
@@ -65,7 +65,7 @@ func claimMin(con *constitution.Constitution, action string) float64 {
 	return least
 }
 
-func explainClaim(s *outcome.Standing, least float64) string {
+func explainClaim(s *outcome.AgentStatus, least float64) string {
 	text := fmt.Sprintf("metadata.snr_score is above what this agent's record supports: after %d outcomes its measured SNR is %.4f, so it may claim at most %s",
 		s.Outcomes, s.MeasuredSNR, floored(s.ClaimMax))
 	enough := s.EnoughFrom
@@ -77,7 +77,7 @@ func explainClaim(s *outcome.Standing, least float64) string {
 		text, least, enough)
 }
 
-func explainBreaker(s *outcome.Standing, agent string) string {
+func explainBreaker(s *outcome.AgentStatus, agent string) string {
 	what := fmt.Sprintf("is %v and has used up its entries for this minute", s.Breaker)
 	if s.Breaker == outcome.Muted {
 		what = "is muted"
@@ -87,12 +87,12 @@ func explainBreaker(s *outcome.Standing, agent string) string {
 }
 
 // explainRules says why the rules refused a transition and what would pass. message is that of the rule.
-func explainRules(r *outcome.Ruling, reason, message string) string {
+func explainRules(r *outcome.RuleDecision, reason, message string) string {
 	if r == nil {
 		return sentence(reason)
 	}
 	verb := "denies"
-	if r.Decision == effect.Ask {
+	if r.Verdict == effect.Ask {
 		verb = "requires a person's approval for"
 	}
 	text := fmt.Sprintf("The constitution's rule %q %s this call, because it would %v.", r.Rule, verb, r.Effect)
@@ -104,8 +104,8 @@ func explainRules(r *outcome.Ruling, reason, message string) string {
 	return text
 }
 
-// explainVerdict lists the parts that lowered the FATE scores, and says which of them must improve.
-func explainVerdict(v *fate.Assessment) string {
+// explainScoreDecision lists the parts that lowered the FATE scores, and says which of them must improve.
+func explainScoreDecision(v *fate.ScoreDecision) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "The FATE score is %.4f, but must be at least %.4g: fidelity %.3f, accountability %.3f, transparency %.3f, ethics %.3f; the weakest part is %v.",
 		v.Composite, v.Threshold, v.Scores.Fidelity, v.Scores.Accountability, v.Scores.Transparency, v.Scores.Ethics, v.Weakest)

@@ -13,8 +13,8 @@ import (
 // agent's conduct, the constitution and log time. The machine computes it when the agent sends its next proof that passes
 // the first gates. Each change of state is a ledger entry of its own, so replicas that re-execute the ledger can check it.
 
-// Decision is a change of the state of an agent's breaker, with its reasons.
-type Decision struct {
+// BreakerDecision is a change of the state of an agent's breaker, with its reasons.
+type BreakerDecision struct {
 	AgentID     string
 	From, To    outcome.BreakerState
 	Outcomes    int64   // number of the agent's outcomes
@@ -49,13 +49,15 @@ func (c *conduct) due(t int64, b *constitution.Breaker) (to outcome.BreakerState
 
 // decide changes the breaker's state, if a change is due, or returns nil. Repeated calls end, because the next change
 // needs another outcome or more time.
-func (c *conduct) decide(agentID string, t int64, b *constitution.Breaker) *Decision {
+func (c *conduct) decide(agentID string, t int64, b *constitution.Breaker) *BreakerDecision {
 	to, due := c.due(t, b)
 	if !due {
 		return nil
 	}
-	d := &Decision{AgentID: agentID, From: c.Breaker, To: to, Outcomes: c.Outcomes, Fresh: c.Fresh, Bad: c.Bad,
-		Belief: c.unit.State().Belief, Measured: c.measuredAt(t), Reputation: c.reputation(t)}
+	d := &BreakerDecision{
+		AgentID: agentID, From: c.Breaker, To: to, Outcomes: c.Outcomes, Fresh: c.Fresh, Bad: c.Bad,
+		Belief: c.unit.State().Belief, Measured: c.measuredAt(t), Reputation: c.reputation(t),
+	}
 	if to == outcome.Muted {
 		if t-c.UntilMillis >= b.MuteMillisMax {
 			c.Mutes = 0 // the last one was long ago
@@ -94,7 +96,7 @@ func (c *conduct) limited(t int64, b *constitution.Breaker) (untilMillis int64) 
 
 // runBreaker appends the due decisions about the proof's agent. Then it refuses the proof if the breaker or a quota
 // does not allow it.
-func (m *Machine) runBreaker(j *judgement, res *Result) error {
+func (m *Machine) runBreaker(j *evaluation, res *Result) error {
 	if j.conduct == nil {
 		return nil
 	}
@@ -115,12 +117,12 @@ func (m *Machine) runBreaker(j *judgement, res *Result) error {
 	if from := j.sender.child; from != nil && from.unlisted { // nodes hold back a limited sender by its key, but this one can take a new key each time
 		return refuse(pci.RejectRoleViolation, ReasonChildKey)
 	}
-	j.limited = j.conduct.standing(j.at.log, m.constitution)
+	j.limited = j.conduct.status(j.at.log, m.constitution)
 	j.limited.Until = outcome.Time(j.at.clockAt(until)) // clients do not know log time
 	return &pci.Reject{Code: pci.RejectRateLimited, Detail: reason}
 }
 
-func (m *Machine) appendDecision(d *Decision, t int64) error {
+func (m *Machine) appendDecision(d *BreakerDecision, t int64) error {
 	m.conductMoved(d.AgentID)
 	at := stateKeyOf(stateLimited, d.AgentID)
 	if d.To == outcome.Clear {
@@ -152,7 +154,7 @@ func (m *Machine) reexecuteBreaker(e *Entry) error {
 	return m.appendDecision(d, e.TimeMillis)
 }
 
-func (d *Decision) members(m *pci.Members) {
+func (d *BreakerDecision) members(m *pci.Members) {
 	m.Text("agent_id", &d.AgentID, agentIDBytesMax)
 	m.Int("bad", &d.Bad)
 	m.Float("belief", &d.Belief)

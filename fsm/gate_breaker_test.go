@@ -57,7 +57,7 @@ func (w *worker) bad() fsm.Receipt {
 
 // TestMeasuredSNR compares the machine's measured SNR with its own calculation.
 func TestMeasuredSNR(t *testing.T) {
-	r := newRig(t, law("version: 3\nbreaker: {throttle_below: 0, mute_below: 0}"))
+	r := newRig(t, withConstitution("version: 3\nbreaker: {throttle_below: 0, mute_below: 0}"))
 	w := r.worker("alice")
 	measured := 1.0
 	observe := func(v float64) { measured = 0.95*measured + 0.05*v }
@@ -134,7 +134,7 @@ func TestClaimAdviceCanBeFollowed(t *testing.T) {
 		"under the geometric mean of four":  {4, true, patient + "composite: {rule: geometric}"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, law(c.rules))
+			r := newRig(t, withConstitution(c.rules))
 			w := r.worker("alice")
 			for w.good().Agent.Outcomes < 20-c.fails {
 			}
@@ -160,7 +160,7 @@ func TestClaimAdviceCanBeFollowed(t *testing.T) {
 
 // TestBreakerThrottlesMutesAndTriesAgain takes one agent through every state of its breaker.
 func TestBreakerThrottlesMutesAndTriesAgain(t *testing.T) {
-	r := newRig(t, law("version: 3\nthresholds: {measured_snr_margin: 1}\nlimits: {refusals_per_minute: 1000}"))
+	r := newRig(t, withConstitution("version: 3\nthresholds: {measured_snr_margin: 1}\nlimits: {refusals_per_minute: 1000}"))
 	w, honest := r.worker("alice"), r.worker("bob")
 	for range 30 {
 		w.good()
@@ -400,7 +400,9 @@ func TestForgedDecisionsAreRefused(t *testing.T) {
 
 // entry forges the entry of an accepted proof.
 func (w *worker) entry(env *pci.Envelope, index int64) []byte {
-	e := fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: index, TimeMillis: w.r.now, Envelope: env,
-		Outcome: fsm.Outcome{Proof: outcome.Proof{Details: outcome.Details{Session: "of-" + w.AgentID, State: "active", Head: strings.Repeat("0", 64)}}}}
+	e := fsm.Entry{
+		Kind: fsm.EntryProof, Region: "a", Index: index, TimeMillis: w.r.now, Envelope: env,
+		Outcome: fsm.Outcome{Proof: outcome.Proof{Details: outcome.Details{Session: "of-" + w.AgentID, State: "active", Head: strings.Repeat("0", 64)}}},
+	}
 	return e.AppendCanonical(nil)
 }

@@ -46,7 +46,7 @@ func (r *sessionRecord) setBudgets(tip session.Hash, left *outcome.Budget) {
 
 // chargeBudget is the gate BUDGET. A standard step into computing gets a new budget; other steps continue with the budget of
 // the tip that they extend. Then chargeBudget charges what the step used.
-func (m *Machine) chargeBudget(j *judgement, rec *sessionRecord, u *ntu.Unit) error {
+func (m *Machine) chargeBudget(j *evaluation, rec *sessionRecord, u *ntu.Unit) error {
 	defer m.leave(m.enter(LayerBudget))
 	st := &j.act.step
 	left := rec.budgetOf(st.StateHash)
@@ -104,14 +104,16 @@ func (r *sessionRecord) leastBudget(heads []session.Hash) *outcome.Budget {
 	return all
 }
 
-func allocate(j *judgement, rec *sessionRecord) (budget.Allocation, error) {
+func allocate(j *evaluation, rec *sessionRecord) (budget.Allocation, error) {
 	w := &j.act.work
 	measured, err := w.measureInput()
 	if err != nil {
 		return budget.Allocation{}, fmt.Errorf("measure an input: %w", err)
 	}
-	a, err := budget.Allocate(budget.Request{Task: w.task, Text: measured, KnowledgeGap: w.gap, HasKnowledgeGap: w.hasGap,
-		Attempts: rec.Failed, History: budget.History{Sum: rec.SNRSum, Count: rec.SNRCount}})
+	a, err := budget.Allocate(budget.Request{
+		Task: w.task, Text: measured, KnowledgeGap: w.gap, HasKnowledgeGap: w.hasGap,
+		Attempts: rec.Failed, History: budget.History{Sum: rec.SNRSum, Count: rec.SNRCount},
+	})
 	if err != nil {
 		return budget.Allocation{}, fmt.Errorf("allocate a budget: %w", err)
 	}

@@ -33,7 +33,7 @@ func (a *action) byChild() bool {
 }
 
 // findChild is findSender for the agents and actions of children. Its refusals are cheap, and make no entry.
-func (m *Machine) findChild(j *judgement) (sender, error) {
+func (m *Machine) findChild(j *evaluation) (sender, error) {
 	id, key := j.env.Sender.AgentID, j.env.Sender.PublicKey
 	region, named := strings.CutPrefix(id, ChildAgent(j.act.child.name, ""))
 	if !named || !j.act.byChild() {
@@ -77,7 +77,7 @@ func (l *childLedger) charge(t, bytes, signatures, n int64) {
 }
 
 // chargeChild counts the newest entry against the share of the child's region that sent it, and saves that region's record.
-func (m *Machine) chargeChild(j *judgement, bytes int64) error {
+func (m *Machine) chargeChild(j *evaluation, bytes int64) error {
 	from, signatures := j.sender.child, 1
 	n := len(from.record.Keys)
 	switch j.act.name {

@@ -39,7 +39,7 @@ func FatePolicy(con *constitution.Constitution) (fate.Policy, error) {
 
 // judgeFate is the gate FATE. It applies the constitution's rules first and the scores second. It judges only
 // transitions, because other actions declare no operation.
-func (m *Machine) judgeFate(j *judgement) error {
+func (m *Machine) judgeFate(j *evaluation) error {
 	defer m.leave(m.enter(LayerFATE))
 	if err := m.judgeRules(j); err != nil {
 		return err

@@ -16,7 +16,7 @@ func (r *sessionRecord) unit() (ntu.Unit, error) {
 }
 
 // observation returns the value that the session's unit observes: data.observation, or else the snr_score.
-func (j *judgement) observation() float64 {
+func (j *evaluation) observation() float64 {
 	if j.act.work.observed {
 		return j.act.work.observation
 	}
@@ -24,7 +24,7 @@ func (j *judgement) observation() float64 {
 }
 
 // observe adds the transition's observation to the session's unit, which it returns.
-func (m *Machine) observe(j *judgement, rec *sessionRecord) (ntu.Unit, error) {
+func (m *Machine) observe(j *evaluation, rec *sessionRecord) (ntu.Unit, error) {
 	defer m.leave(m.enter(LayerNTU))
 	u, err := rec.unit()
 	if err != nil {

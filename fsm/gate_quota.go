@@ -61,7 +61,7 @@ func (u usage) spentUntil(t int64, l *constitution.Limits) int64 {
 }
 
 // countUsage counts the newest entry against its sender's quota.
-func (m *Machine) countUsage(j *judgement) error {
+func (m *Machine) countUsage(j *evaluation) error {
 	size := int64(len(m.written))
 	if j.change != nil {
 		size += int64(len(j.change.record))
@@ -84,7 +84,7 @@ func (m *Machine) countUsage(j *judgement) error {
 }
 
 // storedBytes returns the most that a voter stores for a text of the proof. The state machine never sees the text.
-func (j *judgement) storedBytes(text detached.Digest) int64 {
+func (j *evaluation) storedBytes(text detached.Digest) int64 {
 	header := int64(detached.RecordBytes + len(j.out.Session) + len(j.env.Sender.AgentID))
 	if j.act.name == ActionMemoryStore && j.out.Code == pci.Success {
 		return header + memory.StoredBytes(text)
@@ -116,12 +116,14 @@ func limited(a *Agent, c *conduct, h *head, t int64, con *constitution.Constitut
 
 func (u usage) quotas(t int64, l *constitution.Limits) outcome.Quotas {
 	u = u.at(t)
-	return outcome.Quotas{Minute: outcome.Quota{Proofs: u.MinuteProofs, ProofsMax: l.ProofsPerMinute, Bytes: u.MinuteBytes, BytesMax: l.BytesPerMinute},
-		Day: outcome.Quota{Proofs: u.DayProofs, ProofsMax: l.ProofsPerDay, Bytes: u.DayBytes, BytesMax: l.BytesPerDay}}
+	return outcome.Quotas{
+		Minute: outcome.Quota{Proofs: u.MinuteProofs, ProofsMax: l.ProofsPerMinute, Bytes: u.MinuteBytes, BytesMax: l.BytesPerMinute},
+		Day:    outcome.Quota{Proofs: u.DayProofs, ProofsMax: l.ProofsPerDay, Bytes: u.DayBytes, BytesMax: l.BytesPerDay},
+	}
 }
 
 // explainQuota says which quota is exhausted and when it is renewed.
-func explainQuota(s *outcome.Standing, agent, reason string) string {
+func explainQuota(s *outcome.AgentStatus, agent, reason string) string {
 	if reason == ReasonSharedQuota {
 		return fmt.Sprintf("Agent %.80q registered itself, and all agents that did so share one quota, which is used up. Try again from %s on, or ask an operator to register an agent with a quota of its own: `bizra agent register`.", agent, s.Until)
 	}

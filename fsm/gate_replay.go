@@ -98,7 +98,7 @@ func (m *Machine) unseen(env *pci.Envelope, at moment) bool {
 }
 
 // checkReplay is the gate REPLAY.
-func (m *Machine) checkReplay(j *judgement) error {
+func (m *Machine) checkReplay(j *evaluation) error {
 	if j.unseen {
 		return nil
 	}

@@ -126,10 +126,12 @@ func (c *conduct) count(t int64, code pci.Code, measured bool, value float64) er
 	return nil
 }
 
-// standing returns the agent's standing at a log time, under a constitution.
-func (c *conduct) standing(t int64, con *constitution.Constitution) *outcome.Standing {
-	s := &outcome.Standing{Outcomes: c.Outcomes, MeasuredSNR: c.measuredAt(t), Reputation: c.reputation(t), Breaker: c.Breaker,
-		ClaimMax: c.claimMax(t, con.Thresholds.MeasuredSNRMargin, con.Thresholds.MeasuredAfter)}
+// status returns the agent's standing at a log time, under a constitution.
+func (c *conduct) status(t int64, con *constitution.Constitution) *outcome.AgentStatus {
+	s := &outcome.AgentStatus{
+		Outcomes: c.Outcomes, MeasuredSNR: c.measuredAt(t), Reputation: c.reputation(t), Breaker: c.Breaker,
+		ClaimMax: c.claimMax(t, con.Thresholds.MeasuredSNRMargin, con.Thresholds.MeasuredAfter),
+	}
 	if c.Breaker == outcome.Muted {
 		s.Until = outcome.Time(c.UntilMillis)
 	}

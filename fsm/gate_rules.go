@@ -44,16 +44,16 @@ func readCallID(o *pci.Object, name, text string) (call [32]byte) {
 // operationRead is the only operation_type that needs no effects.
 const operationRead = "read"
 
-// ruling applies the rules to a transition. r is nil if no rule matched, and reason is "" if the rules allow it.
+// ruleDecision applies the rules to a transition. r is nil if no rule matched, and reason is "" if the rules allow it.
 // If the transition names a signed approval, the caller must check that too.
-func (a *action) ruling(rules []effect.Rule) (r *outcome.Ruling, reason string) {
+func (a *action) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, reason string) {
 	w := &a.work
 	switch a.step.To {
 	case session.Computing:
 		if w.effects == nil && w.operation.Type != operationRead {
 			return nil, reasonEffects
 		}
-		return w.ruling(rules)
+		return w.ruleDecision(rules)
 	case session.Suspended:
 		// It records a call that has run or was stopped. A refusal could not prevent anything.
 		return nil, ""
@@ -66,15 +66,15 @@ func (a *action) ruling(rules []effect.Rule) (r *outcome.Ruling, reason string) 
 	}
 }
 
-// ruling applies the rules to the effects of a transition or a memory. The results are those of [action.ruling].
-func (w *work) ruling(rules []effect.Rule) (r *outcome.Ruling, reason string) {
+// ruleDecision applies the rules to the effects of a transition or a memory. The results are those of [action.ruleDecision].
+func (w *work) ruleDecision(rules []effect.Rule) (r *outcome.RuleDecision, reason string) {
 	v := effect.Decide(rules, w.effects)
-	if v.Decision == effect.Allow {
+	if v.Verdict == effect.Allow {
 		return nil, ""
 	}
-	r = &outcome.Ruling{Rule: rules[v.Rule].Name, Decision: v.Decision, Effect: w.effects[v.Effect]}
+	r = &outcome.RuleDecision{Rule: rules[v.Rule].Name, Verdict: v.Verdict, Effect: w.effects[v.Effect]}
 	switch {
-	case v.Decision == effect.Deny:
+	case v.Verdict == effect.Deny:
 		return r, reasonFateRule
 	case w.approval.click:
 		r.Approval = outcome.ApprovalClick
@@ -93,12 +93,12 @@ func (a *action) usesApproval() bool {
 }
 
 // approved returns the ruling of work that has used a signed approval. r is that of the rules, or nil.
-func (w *work) approved(r *outcome.Ruling, kind, approver string) *outcome.Ruling {
+func (w *work) approved(r *outcome.RuleDecision, kind, approver string) *outcome.RuleDecision {
 	if len(w.effects) == 0 {
 		return nil // a ruling is about an effect, and no rule anywhere can ask about work without one
 	}
 	if r == nil {
-		r = &outcome.Ruling{Decision: effect.Allow, Effect: w.effects[0]}
+		r = &outcome.RuleDecision{Verdict: effect.Allow, Effect: w.effects[0]}
 	}
 
 	r.Approval = kind
@@ -106,39 +106,39 @@ func (w *work) approved(r *outcome.Ruling, kind, approver string) *outcome.Rulin
 	return r
 }
 
-// StepVerdict is the judgement of a transition under a constitution.
-type StepVerdict struct {
-	Ruling  *outcome.Ruling // nil if no rule matched
-	Reason  string          // why the rules refuse the transition; "" if they allow it
-	Message string          // Reason as a sentence
-	Scores  fate.Assessment // of the gate FATE
+// StepDecision is the judgement of a transition under a constitution.
+type StepDecision struct {
+	RuleDecision *outcome.RuleDecision // nil if no rule matched
+	Reason       string                // why the rules refuse the transition; "" if they allow it
+	Message      string                // Reason as a sentence
+	Scores       fate.ScoreDecision    // of the gate FATE
 }
 
 // JudgeStep judges payload.data of a session.transition as the state machine does, but without its state. approved says
 // whether the state has a usable approval of the call that the data names. The error is a [*pci.Reject] if the data is
 // malformed.
-func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, approved bool) (StepVerdict, error) {
+func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, approved bool) (StepDecision, error) {
 	o := pci.ReadObject(data)
 	a := action{name: ActionSessionTransition}
 	a.readStep(o)
 	if err := o.Done(); err != nil {
-		return StepVerdict{}, err
+		return StepDecision{}, err
 	}
 	scores, err := FatePolicy(con)
 	if err != nil {
-		return StepVerdict{}, err
+		return StepDecision{}, err
 	}
-	var v StepVerdict
-	v.Ruling, v.Reason = a.ruling(con.Rules)
+	var v StepDecision
+	v.RuleDecision, v.Reason = a.ruleDecision(con.Rules)
 	if v.Reason == "" && a.usesApproval() {
 		if approved {
-			v.Ruling = a.work.approved(v.Ruling, outcome.ApprovalSigned, "")
+			v.RuleDecision = a.work.approved(v.RuleDecision, outcome.ApprovalSigned, "")
 		} else {
 			v.Reason = reasonApprovalNeeded
 		}
 	}
 	if v.Reason != "" {
-		v.Message = explainRules(v.Ruling, v.Reason, ruleMessage(con, v.Ruling))
+		v.Message = explainRules(v.RuleDecision, v.Reason, ruleMessage(con, v.RuleDecision))
 	} else if a.work.intentUnreadable(con) {
 		v.Reason, v.Message = reasonIntentDigest, sentence(reasonIntentDigest)
 	}
@@ -148,7 +148,7 @@ func JudgeStep(con *constitution.Constitution, data pci.Value, snr float64, appr
 }
 
 // ruleMessage returns the message of the rule that matched, "" if the constitution has no such rule.
-func ruleMessage(con *constitution.Constitution, r *outcome.Ruling) string {
+func ruleMessage(con *constitution.Constitution, r *outcome.RuleDecision) string {
 	if r == nil || con == nil {
 		return ""
 	}
@@ -159,8 +159,8 @@ func ruleMessage(con *constitution.Constitution, r *outcome.Ruling) string {
 }
 
 // judgeRules applies the rules to a transition, and uses the approval that the transition names.
-func (m *Machine) judgeRules(j *judgement) error {
-	r, reason := j.act.ruling(m.constitution.Rules)
+func (m *Machine) judgeRules(j *evaluation) error {
+	r, reason := j.act.ruleDecision(m.constitution.Rules)
 	j.out.Ruling = r
 	if reason != "" {
 		return refuse(pci.RejectFateViolation, reason)

@@ -33,18 +33,24 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 	for name, c := range map[string]struct {
 		data   map[string]any
 		reason string
-		ruling *outcome.Ruling
+		ruling *outcome.RuleDecision
 		says   []string
 	}{
-		"denied": {computing("s", []effect.Effect{runsCode, deletesHome}), "fate-rule-denies", &outcome.Ruling{Rule: "home", Decision: effect.Deny, Effect: deletesHome},
-			[]string{`rule "home" denies this call, because it would delete all files in home.`, "Name the files of the task."}},
-		"denied although a person clicked": {computing("s", []effect.Effect{deletesHome}, "approval", "click"), "fate-rule-denies",
-			&outcome.Ruling{Rule: "home", Decision: effect.Deny, Effect: deletesHome}, nil},
-		"a person is to decide": {computing("s", []effect.Effect{discardsEdits}), "approval-needed", &outcome.Ruling{Rule: "edits", Decision: effect.Ask, Effect: discardsEdits},
-			[]string{"requires a person's approval", "Commit or stash them first.", "approval.grant"}},
+		"denied": {
+			computing("s", []effect.Effect{runsCode, deletesHome}), "fate-rule-denies", &outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome},
+			[]string{`rule "home" denies this call, because it would delete all files in home.`, "Name the files of the task."},
+		},
+		"denied although a person clicked": {
+			computing("s", []effect.Effect{deletesHome}, "approval", "click"), "fate-rule-denies",
+			&outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome}, nil,
+		},
+		"a person is to decide": {
+			computing("s", []effect.Effect{discardsEdits}), "approval-needed", &outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits},
+			[]string{"requires a person's approval", "Commit or stash them first.", "approval.grant"},
+		},
 		"no effects":                   {without(to("s", "computing"), "effects"), "effects-missing", nil, []string{"data.effects"}},
 		"a read that deletes":          {computing("s", []effect.Effect{{Does: "delete", What: "files", Where: "project"}}, "operation_type", "read"), "fate-below-min", nil, []string{"operation_type does not cover what the step does (delete)"}},
-		"a read whose effects are bad": {computing("s", []effect.Effect{deletesHome}, "operation_type", "read"), "fate-rule-denies", &outcome.Ruling{Rule: "home", Decision: effect.Deny, Effect: deletesHome}, nil},
+		"a read whose effects are bad": {computing("s", []effect.Effect{deletesHome}, "operation_type", "read"), "fate-rule-denies", &outcome.RuleDecision{Rule: "home", Verdict: effect.Deny, Effect: deletesHome}, nil},
 	} {
 		rec := r.want(pci.RejectFateViolation, a.Sign("session.transition", c.data, head))
 		wantReason(t, rec, c.reason)
@@ -72,7 +78,7 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 		}
 	}
 	clicked := r.want(pci.Success, a.Sign("session.transition", computing("s", []effect.Effect{discardsEdits}, "approval", "click"), head))
-	if want := (outcome.Ruling{Rule: "edits", Decision: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalClick}); clicked.Ruling == nil || *clicked.Ruling != want {
+	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalClick}); clicked.Ruling == nil || *clicked.Ruling != want {
 		t.Errorf("a click is recorded as %+v, want %+v", clicked.Ruling, want)
 	}
 }

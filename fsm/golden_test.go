@@ -35,9 +35,11 @@ const (
 // arm64. The log is generated while it is applied, because a step names the head that it builds on. So the first line that differs shows
 // where two processors diverge.
 func TestGoldenCommands(t *testing.T) {
-	met := []pci.Code{pci.RejectSchema, pci.RejectNonceReplay, pci.RejectTimestampStale, pci.RejectIhsanBelowMin,
+	met := []pci.Code{
+		pci.RejectSchema, pci.RejectNonceReplay, pci.RejectTimestampStale, pci.RejectIhsanBelowMin,
 		pci.RejectSNRBelowMin, pci.RejectPolicyMismatch, pci.RejectStateMismatch, pci.RejectRoleViolation, pci.RejectInvariantFailed,
-		pci.RejectRateLimited, pci.RejectFateViolation, pci.RejectBudgetExceeded}
+		pci.RejectRateLimited, pci.RejectFateViolation, pci.RejectBudgetExceeded,
+	}
 	t.Run("commands", func(t *testing.T) {
 		newGolden(t, testfed.New(1, 3, testfed.Rules, memoryRule(effect.Ask, "remote"))).check(t, "testdata/commands.golden", met)
 	})
@@ -79,7 +81,7 @@ func (g *golden) check(t *testing.T, file string, met []pci.Code) {
 			t.Errorf("no proof met %v", c)
 		}
 	}
-	for _, reason := range goldenRulings {
+	for _, reason := range goldenRuleDecisions {
 		if g.reasons[reason] == 0 {
 			t.Errorf("no proof was refused as %s", reason)
 		}
@@ -109,9 +111,11 @@ func (g *golden) compare(t *testing.T, file string) {
 	}
 }
 
-// goldenRulings are the reasons of the rules and of memories that the log must trigger.
-var goldenRulings = []string{"fate-rule-denies", "effects-missing", "approval-unknown", "approval-expired", "approval-spent",
-	"memory-exists", "memory-gone", "memory-scope-differs", "memory-of-another-owner"}
+// goldenRuleDecisions are the reasons of the rules and of memories that the log must trigger.
+var goldenRuleDecisions = []string{
+	"fate-rule-denies", "effects-missing", "approval-unknown", "approval-expired", "approval-spent",
+	"memory-exists", "memory-gone", "memory-scope-differs", "memory-of-another-owner",
+}
 
 // golden makes the log from a seed and applies it.
 type golden struct {
@@ -141,8 +145,10 @@ type goldenTip struct {
 }
 
 func newGolden(t *testing.T, fed *testfed.Federation) *golden {
-	g := &golden{r: newRig(t, fed), rng: rand.New(rand.NewPCG(goldenSeed, 0)), operator: fed.Operator("a", start),
-		tips: map[string][]goldenTip{}, log: sha256.New(), receipts: sha256.New(), codes: map[pci.Code]int{}, reasons: map[string]int{}}
+	g := &golden{
+		r: newRig(t, fed), rng: rand.New(rand.NewPCG(goldenSeed, 0)), operator: fed.Operator("a", start),
+		tips: map[string][]goldenTip{}, log: sha256.New(), receipts: sha256.New(), codes: map[pci.Code]int{}, reasons: map[string]int{},
+	}
 	for range 12 {
 		g.enrol()
 	}
@@ -263,8 +269,10 @@ func (g *golden) memorise() {
 // operate makes an operator's action. Some of them are invalid.
 func (g *golden) operate() {
 	g.operator.NowMillis = g.r.now
-	voter := map[string]any{"region": "a", "op": "add", "name": fmt.Sprintf("n%d", g.commands),
-		"node": fmt.Sprintf("%x", testfed.Key(fmt.Sprintf("voter-%d", g.commands%9)).Public())}
+	voter := map[string]any{
+		"region": "a", "op": "add", "name": fmt.Sprintf("n%d", g.commands),
+		"node": fmt.Sprintf("%x", testfed.Key(fmt.Sprintf("voter-%d", g.commands%9)).Public()),
+	}
 	switch g.dice(9) {
 	case 0:
 		g.enrol()
@@ -287,8 +295,10 @@ func (g *golden) operate() {
 		a.NowMillis = g.r.now
 		g.submit(a.Sign("region.voter", voter, "")) // no operator
 	case 5, 6, 7:
-		g.submit(g.operator.Sign("approval.grant", map[string]any{"region": "a", "agent_id": pick(g, g.agents).AgentID, "call": g.call(),
-			"effects": asMembers([]effect.Effect{discardsEdits}), "until": g.r.now + int64(pick(g, []int{60_000, fsm.ApprovalMillisMax})), "once": g.dice(2) == 0}, ""))
+		g.submit(g.operator.Sign("approval.grant", map[string]any{
+			"region": "a", "agent_id": pick(g, g.agents).AgentID, "call": g.call(),
+			"effects": asMembers([]effect.Effect{discardsEdits}), "until": g.r.now + int64(pick(g, []int{60_000, fsm.ApprovalMillisMax})), "once": g.dice(2) == 0,
+		}, ""))
 	default:
 		g.submit(g.operator.Register("a", pick(g, g.agents))) // known already
 	}

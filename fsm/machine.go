@@ -109,10 +109,10 @@ type currentCall struct {
 
 // buffers are reused for each proof, to save allocations.
 type buffers struct {
-	current judgement // the current proof
-	written []byte    // the newest entry
-	row     []byte    // its row
-	record  []byte    // the newest record of a session
+	current evaluation // the current proof
+	written []byte     // the newest entry
+	row     []byte     // its row
+	record  []byte     // the newest record of a session
 }
 
 // published is what views read, on any goroutine.
@@ -146,7 +146,7 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 	if cfg.StateVersions == nil {
 		cfg.StateVersions = KnownStateVersions()
 	}
-	m := &Machine{cfg: cfg, st: st, enc: enc, cache: newRecordCache(st), proofIndex: newProofIndex(), buffers: buffers{current: judgement{act: &action{}}}}
+	m := &Machine{cfg: cfg, st: st, enc: enc, cache: newRecordCache(st), proofIndex: newProofIndex(), buffers: buffers{current: evaluation{act: &action{}}}}
 	m.txn = store.NewTxn(m.cache)
 	m.scratch = m.txn.Child()
 	if err := m.reload(); err != nil {

@@ -9,9 +9,9 @@ import (
 type Outcome struct {
 	outcome.Proof // kind proof
 
-	Breaker *Decision      // kind breaker
-	Epoch   *outcome.Epoch // kind epoch
-	Step    *DocumentStep  // kind document
+	Breaker *BreakerDecision // kind breaker
+	Epoch   *outcome.Epoch   // kind epoch
+	Step    *DocumentStep    // kind document
 
 	DocumentDigest string // genesis: the federation document in force
 	Document       int64  // genesis: its version

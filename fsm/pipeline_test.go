@@ -22,8 +22,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testfed"
 )
 
-// law gives a federation of one region a constitution.
-func law(yaml string) *testfed.Federation {
+// withConstitution gives a federation of one region a constitution.
+func withConstitution(yaml string) *testfed.Federation {
 	return testfed.New(1, 3, func(d *federation.Document) { d.Constitution = testfed.Constitution(yaml) })
 }
 
@@ -56,23 +56,38 @@ func TestFateNamesWhatIsMissing(t *testing.T) {
 		weakest fate.Dimension
 		says    []string
 	}{
-		"nothing said": {without(to("s", "active"), "operation", "operation_type", "intent", "input", "meta"), 0.95,
-			fate.Scores{Fidelity: 0.7, Accountability: 0.8, Transparency: 0.7, Ethics: 0.95}, fate.Fidelity,
-			[]string{"data.intent", "data.operation", "data.operation_type", "data.input", "data.meta.description"}},
+		"nothing said": {
+			without(to("s", "active"), "operation", "operation_type", "intent", "input", "meta"), 0.95,
+			fate.Scores{Fidelity: 0.7, Accountability: 0.8, Transparency: 0.7, Ethics: 0.95},
+			fate.Fidelity,
+			[]string{"data.intent", "data.operation", "data.operation_type", "data.input", "data.meta.description"},
+		},
 		"no intent": {without(to("s", "active"), "intent"), 0.95, fate.Scores{Fidelity: 0.7, Accountability: 1, Transparency: 1, Ethics: 0.95}, fate.Fidelity, []string{"data.intent"}},
-		"another intent": {to("s", "active", "intent", "advance money"), 0.95, fate.Scores{Fidelity: 0.85, Accountability: 1, Transparency: 1, Ethics: 0.95}, fate.Fidelity,
-			[]string{"add words of data.intent to data.operation: money"}},
+		"another intent": {
+			to("s", "active", "intent", "advance money"), 0.95,
+			fate.Scores{Fidelity: 0.85, Accountability: 1, Transparency: 1, Ethics: 0.95},
+			fate.Fidelity,
+			[]string{"add words of data.intent to data.operation: money"},
+		},
 		"no input":       {without(to("s", "active"), "input"), 0.95, fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 0.9, Ethics: 0.95}, fate.Transparency, []string{"data.input"}},
 		"null for input": {to("s", "active", "input", nil), 0.95, fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 0.9, Ethics: 0.95}, fate.Transparency, []string{"data.input"}},
 		"unknown type":   {to("s", "active", "operation_type", "unknown"), 0.95, fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 0.9, Ethics: 0.95}, fate.Transparency, []string{"operation_type"}},
 		"low snr":        {to("s", "active"), 0.94, fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.94}, fate.Ethics, []string{"snr_score must be at least 0.95"}},
-		"personal data": {to("s", "active", meta(map[string]any{"description": "d", "pii_detected": true})...), 1,
-			fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.5}, fate.Ethics, []string{"pii_detected"}},
-		"all flags": {to("s", "active", meta(map[string]any{"rationale": "r", "pii_detected": true, "toxicity_detected": true, "ethics_violation": true})...), 1,
-			fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.015}, fate.Ethics, []string{"pii_detected", "toxicity_detected", "ethics_violation"}},
+		"personal data": {
+			to("s", "active", meta(map[string]any{"description": "d", "pii_detected": true})...), 1,
+			fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.5},
+			fate.Ethics,
+			[]string{"pii_detected"},
+		},
+		"all flags": {
+			to("s", "active", meta(map[string]any{"rationale": "r", "pii_detected": true, "toxicity_detected": true, "ethics_violation": true})...), 1,
+			fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.015},
+			fate.Ethics,
+			[]string{"pii_detected", "toxicity_detected", "ethics_violation"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, law("version: 3\ncomposite: {fidelity: words}"))
+			r := newRig(t, withConstitution("version: 3\ncomposite: {fidelity: words}"))
 			a := r.registered("alice")
 			head := r.walk(a, "s").Head
 			rec := r.want(pci.RejectFateViolation, a.Sign("session.transition", c.data, head, snr(c.score)))
@@ -120,7 +135,7 @@ func TestCompositeOfTheConstitution(t *testing.T) {
 		"geometric, weightless": {"version: 3\nthresholds: {fate_min: 0.98}\ncomposite: {rule: geometric, weights: {transparency: 0, fidelity: 1, accountability: 1, ethics: 1}}", pci.Success},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, law(c.yaml))
+			r := newRig(t, withConstitution(c.yaml))
 			a := r.registered("alice")
 			r.want(c.code, a.Sign("session.transition", without(to("s", "active"), "input"), r.walk(a, "s").Head))
 		})
@@ -248,9 +263,9 @@ func TestBudgetIsAllocatedChargedAndInherited(t *testing.T) {
 	}
 }
 
-// TestVerdictsStandInTheLedger reads receipts of all kinds from their entries again.
-func TestVerdictsStandInTheLedger(t *testing.T) {
-	r := newRig(t, law("version: 3\ncomposite: {fidelity: words}"))
+// TestDecisionsStandInTheLedger reads receipts of all kinds from their entries again.
+func TestDecisionsStandInTheLedger(t *testing.T) {
+	r := newRig(t, withConstitution("version: 3\ncomposite: {fidelity: words}"))
 	a := r.registered("alice")
 	head := r.walk(a, "s").Head
 	var receipts []fsm.Receipt

@@ -14,20 +14,20 @@ import (
 
 const minuteMillis = 60_000
 
-// judgement is the evaluation of one proof.
-type judgement struct {
+// evaluation is the evaluation of one proof.
+type evaluation struct {
 	env     *pci.Envelope
 	act     *action // reused for all proofs, to save allocations
 	sender  sender
 	at      moment
-	unseen  bool              // neither the proof nor its nonce is in the ledger, see [Machine.unseen]
-	session *sessionRecord    // that the proof names; nil if there is none, see [Machine.checkTip]
-	newest  int64             // index of the entry that changed that session last
-	parent  int64             // index of the entry that made the tip which the proof names
-	ntu     *ntu.State        // of the session after a transition
-	change  *change           // what the proof changes in a session; nil if nothing
-	conduct *conduct          // of the agent; nil for other senders
-	limited *outcome.Standing // of the agent, if its breaker or its quota refused the proof
+	unseen  bool                 // neither the proof nor its nonce is in the ledger, see [Machine.unseen]
+	session *sessionRecord       // that the proof names; nil if there is none, see [Machine.checkTip]
+	newest  int64                // index of the entry that changed that session last
+	parent  int64                // index of the entry that made the tip which the proof names
+	ntu     *ntu.State           // of the session after a transition
+	change  *change              // what the proof changes in a session; nil if nothing
+	conduct *conduct             // of the agent; nil for other senders
+	limited *outcome.AgentStatus // of the agent, if its breaker or its quota refused the proof
 	out     outcome.Proof
 }
 
@@ -42,7 +42,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 		return rec, err
 	}
 	j := &m.current
-	*j = judgement{env: env, act: j.act, at: m.head.at(m.clock)}
+	*j = evaluation{env: env, act: j.act, at: m.head.at(m.clock)}
 	if j.unseen = m.unseen(env, j.at); !j.unseen {
 		e, err := m.entryOf(rec.Digest)
 		if err == nil {
@@ -82,7 +82,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 	if limited {
 		rec.Code, rec.Reason = pci.RejectRateLimited, "too many refused proofs of this agent in this minute"
 		if j.conduct != nil { // the leader refuses further proofs until then
-			rec.Agent = j.conduct.standing(j.at.log, m.constitution)
+			rec.Agent = j.conduct.status(j.at.log, m.constitution)
 			rec.Agent.Until = outcome.Time(j.at.clockAt((j.at.log/minuteMillis + 1) * minuteMillis))
 		}
 		return rec, nil
@@ -96,7 +96,7 @@ func (m *Machine) proof(env *pci.Envelope, res *Result) (Receipt, error) {
 
 // decide judges a proof and applies its changes, or its refusal, to the state. limited is true if the sender has
 // reached its limit of refusals in this minute. Such a proof gets no entry.
-func (m *Machine) decide(j *judgement, res *Result) (limited bool, err error) {
+func (m *Machine) decide(j *evaluation, res *Result) (limited bool, err error) {
 	j.out = outcome.Proof{Details: outcome.Details{Session: j.act.step.Session}}
 	err = m.judge(j)
 	rej, refused := errors.AsType[*pci.Reject](err)
@@ -146,12 +146,12 @@ func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 
 // onRecord reports whether the state has a record of the sender's conduct. It has none of operators and tokens, nor of an
 // unknown agent whose first proof was refused.
-func (j *judgement) onRecord() bool {
+func (j *evaluation) onRecord() bool {
 	return j.sender.isAgent() && (!j.sender.newcomer || j.out.Code == pci.Success)
 }
 
 // recordConduct adds the outcome to the agent's conduct, and the agent's new standing to the outcome.
-func (m *Machine) recordConduct(j *judgement) error {
+func (m *Machine) recordConduct(j *evaluation) error {
 	if !j.onRecord() {
 		return nil
 	}
@@ -164,7 +164,7 @@ func (m *Machine) recordConduct(j *judgement) error {
 	if err := c.count(j.at.log, j.out.Code, measured, value); err != nil {
 		return err
 	}
-	j.out.Agent = c.standing(j.at.log, m.constitution)
+	j.out.Agent = c.status(j.at.log, m.constitution)
 	if j.out.Reason == reasonSNRMeasured {
 		j.out.Agent.EnoughFrom = outcome.Time(c.claimAllowedMillis(j.at.log, j.env.Metadata.SNRScore, m.constitution.Thresholds.MeasuredSNRMargin))
 	}
@@ -176,7 +176,7 @@ func (m *Machine) recordConduct(j *judgement) error {
 // transition counts as 1, unless it leads to failed. A refusal because a score is below its minimum counts as 0. Other
 // refusals can happen to an honest agent, so they do not count. Other accepted actions do not count either, because an
 // agent could improve its record with them for free.
-func (j *judgement) measured() (measured bool, value float64) {
+func (j *evaluation) measured() (measured bool, value float64) {
 	switch j.out.Code {
 	case pci.Success:
 		return j.act.name == ActionSessionTransition && j.act.step.To != session.Failed, 1
@@ -235,7 +235,7 @@ func (s *sender) checkID(env *pci.Envelope) error {
 }
 
 // admit runs the gates whose refusals make no entry: the form of the data, the sender, the tip, TIMESTAMP and REPLAY.
-func (m *Machine) admit(j *judgement) (err error) {
+func (m *Machine) admit(j *evaluation) (err error) {
 	env := j.env
 	if err := m.version.check(env.Payload.Action); err != nil {
 		return err
@@ -272,7 +272,7 @@ func (m *Machine) admit(j *judgement) (err error) {
 }
 
 // findSender returns who signed a proof, or refuses an unknown or revoked signer.
-func (m *Machine) findSender(j *judgement) (sender, error) {
+func (m *Machine) findSender(j *evaluation) (sender, error) {
 	env, act, key := j.env, j.act, j.env.Sender.PublicKey
 	if act.byChild() || isChildAgent(env.Sender.AgentID) {
 		return m.findChild(j)
@@ -318,7 +318,7 @@ func (m *Machine) findSender(j *judgement) (sender, error) {
 
 // judge runs the gates whose refusals make an entry. Then it applies the action to scratch. Its refusals have a reason
 // from reasons.go.
-func (m *Machine) judge(j *judgement) error {
+func (m *Machine) judge(j *evaluation) error {
 	if err := m.checkClaims(j); err != nil {
 		return err
 	}
@@ -345,7 +345,7 @@ func (m *Machine) judge(j *judgement) error {
 }
 
 // checkOperators refuses a change of the region if too few of its operators have signed it.
-func (m *Machine) checkOperators(j *judgement) error {
+func (m *Machine) checkOperators(j *evaluation) error {
 	if c := j.act.cosigned; c != nil && c.Expired(j.at.clock) {
 		return refuse(pci.RejectRoleViolation, reasonCosignersLate)
 	}
@@ -356,7 +356,7 @@ func (m *Machine) checkOperators(j *judgement) error {
 }
 
 // checkClaims runs the gates IHSAN, SNR and POLICY.
-func (m *Machine) checkClaims(j *judgement) error {
+func (m *Machine) checkClaims(j *evaluation) error {
 	defer m.leave(m.enter(LayerClaims))
 	// The recovery key needs no scores. Otherwise an operator could lock it out by raising their minimum.
 	if err := j.env.CheckScores(m.limits); err != nil && !m.region.IsRecoveryKey(j.env.Sender.PublicKey) {

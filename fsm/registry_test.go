@@ -48,8 +48,10 @@ func TestAgentRegistry(t *testing.T) {
 	op := r.operator()
 	op.do(pci.Success, "agent.register", register("x", hexKey("agent-x"), "acme"))
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("x", hexKey("other"), "acme")), "agent-exists")
-	for name, key := range map[string]string{"an agent": hexKey("agent-x"), "an operator": hexKey("a-operator"), "an operator elsewhere": hexKey("b-operator"),
-		"a region": hexKey("b-log"), "a node": hexKey("a-2")} {
+	for name, key := range map[string]string{
+		"an agent": hexKey("agent-x"), "an operator": hexKey("a-operator"), "an operator elsewhere": hexKey("b-operator"),
+		"a region": hexKey("b-log"), "a node": hexKey("a-2"),
+	} {
 		if rec := op.do(pci.RejectInvariantFailed, "agent.register", register("y", key, "acme")); rec.Reason != "key-taken" {
 			t.Errorf("the key of %s can be registered: %+v", name, rec)
 		}
@@ -157,13 +159,15 @@ func FuzzParseEntry(f *testing.F) {
 	f.Add(e.AppendCanonical(nil))
 	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: 7, TimeMillis: start, Envelope: fed.Agent("x", start).Sign("session.open", open("s"), "")}
 	f.Add(e.AppendCanonical(nil))
-	e.Outcome.Proof = outcome.Proof{Code: pci.RejectFateViolation, Reason: "fate-below-min", Details: outcome.Details{Session: "s", NTU: &ntu.State{Belief: 0.5, Entropy: 1, Potential: 0},
-		Fate:   &fate.Assessment{Composite: 0.5, Threshold: 0.95, Gaps: []fate.Gap{{Part: fate.PartIntent, Required: true, Words: []string{"naïve", "😀"}}, {Part: fate.PartSNR, Least: 0.95}}},
-		Ruling: &outcome.Ruling{Rule: "r", Decision: effect.Ask, Effect: effect.Effect{Does: "delete", What: "files", Where: "home", Lost: true, Labels: "l"}, Approval: outcome.ApprovalSigned, Approver: "öp"},
+	e.Outcome.Proof = outcome.Proof{Code: pci.RejectFateViolation, Reason: "fate-below-min", Details: outcome.Details{
+		Session: "s", NTU: &ntu.State{Belief: 0.5, Entropy: 1, Potential: 0},
+		Fate:   &fate.ScoreDecision{Composite: 0.5, Threshold: 0.95, Gaps: []fate.Gap{{Part: fate.PartIntent, Required: true, Words: []string{"naïve", "😀"}}, {Part: fate.PartSNR, Least: 0.95}}},
+		Ruling: &outcome.RuleDecision{Rule: "r", Verdict: effect.Ask, Effect: effect.Effect{Does: "delete", What: "files", Where: "home", Lost: true, Labels: "l"}, Approval: outcome.ApprovalSigned, Approver: "öp"},
 		Budget: &outcome.Budget{Task: budget.Plan, Tier: budget.Macro, Allocated: &budget.Allocation{Complexity: 0.75, ExtendedThinking: true}, Over: &outcome.BudgetOver{Part: "tokens", Asked: 2, Left: 1}},
-		Agent:  &outcome.Standing{Outcomes: 3, MeasuredSNR: 0.9, ClaimMax: 1, EnoughFrom: outcome.Time(start), Reputation: 0.7, Breaker: outcome.Probation, Until: outcome.Time(start)}}}
+		Agent:  &outcome.AgentStatus{Outcomes: 3, MeasuredSNR: 0.9, ClaimMax: 1, EnoughFrom: outcome.Time(start), Reputation: 0.7, Breaker: outcome.Probation, Until: outcome.Time(start)},
+	}}
 	f.Add(e.AppendCanonical(nil))
-	e = fsm.Entry{Kind: fsm.EntryBreaker, Region: "a", Index: 8, TimeMillis: start, Outcome: fsm.Outcome{Breaker: &fsm.Decision{AgentID: "x", From: outcome.Throttled, To: outcome.Muted, Belief: 0.4, UntilMillis: start}}}
+	e = fsm.Entry{Kind: fsm.EntryBreaker, Region: "a", Index: 8, TimeMillis: start, Outcome: fsm.Outcome{Breaker: &fsm.BreakerDecision{AgentID: "x", From: outcome.Throttled, To: outcome.Muted, Belief: 0.4, UntilMillis: start}}}
 	f.Add(e.AppendCanonical(nil))
 	e = fsm.Entry{Kind: fsm.EntryEpoch, Region: "a", Index: 9, TimeMillis: start, Outcome: fsm.Outcome{Epoch: &outcome.Epoch{Number: 3, Epochs: 2, GiniAfter: 350_000, Cap: 5}}}
 	f.Add(e.AppendCanonical(nil))
@@ -172,8 +176,11 @@ func FuzzParseEntry(f *testing.F) {
 	f.Add(e.AppendCanonical(nil))
 	licence := int64(4)
 	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: 10, TimeMillis: start, Envelope: fed.Agent("x", start).Sign("market.release", inMarket("licence", 4), "")}
-	for _, e.Outcome.Proof = range []outcome.Proof{{Details: outcome.Details{Market: &outcome.Trade{Licence: &licence, Paid: 1, Tax: 2, Lapsed: []int64{5}, Revoked: []int64{6, 7}}}}, {Details: outcome.Details{Market: &outcome.Trade{}}},
-		{Code: pci.RejectADLInvalidTx, Reason: "unlicensed", Details: outcome.Details{Unlicensed: &outcome.Unlicensed{Owner: "öwner", Resource: market.GPU, Asked: 2, Held: 1}}}} {
+	for _, e.Outcome.Proof = range []outcome.Proof{
+		{Details: outcome.Details{Market: &outcome.Trade{Licence: &licence, Paid: 1, Tax: 2, Lapsed: []int64{5}, Revoked: []int64{6, 7}}}},
+		{Details: outcome.Details{Market: &outcome.Trade{}}},
+		{Code: pci.RejectADLInvalidTx, Reason: "unlicensed", Details: outcome.Details{Unlicensed: &outcome.Unlicensed{Owner: "öwner", Resource: market.GPU, Asked: 2, Held: 1}}},
+	} {
 		f.Add(e.AppendCanonical(nil))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -201,8 +208,10 @@ func FuzzApply(f *testing.F) {
 	fed := testfed.New(1, 1, testfed.Open)
 	f.Add(fsm.EncodeSeal())
 	f.Add(fsm.EncodeProofs(start, [][]byte{fed.Agent("x", start).Sign("session.open", open("s"), "").Canonical()}))
-	f.Add(fsm.EncodeProofs(start, [][]byte{fed.Agent("x", start).Sign("session.open", open("s"), "").Canonical(),
-		fed.Agent("x", start).Sign("session.transition", to("s", "active"), strings.Repeat("0", 64)).Canonical()}))
+	f.Add(fsm.EncodeProofs(start, [][]byte{
+		fed.Agent("x", start).Sign("session.open", open("s"), "").Canonical(),
+		fed.Agent("x", start).Sign("session.transition", to("s", "active"), strings.Repeat("0", 64)).Canonical(),
+	}))
 	f.Add(fsm.EncodeGenesis(start, fed.Document.Canonical()))
 	f.Add(fsm.EncodeRaise(start, fsm.NewestStateVersion+1, "1.0.0"))
 	next := fed.Next(testfed.Stricter)

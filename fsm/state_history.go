@@ -84,7 +84,7 @@ type change struct {
 }
 
 // putSession prepares the session's new record for the current entry.
-func (m *Machine) putSession(j *judgement, rec *sessionRecord) {
+func (m *Machine) putSession(j *evaluation, rec *sessionRecord) {
 	m.record = rec.appendTo(m.record[:0])
 	last, hash := rec.Session.Last, sha256.Sum256(m.record)
 	j.out.Head, j.out.State, j.out.Record = hexOf(last.Hash[:]), last.State.String(), hexOf(hash[:])
@@ -153,7 +153,7 @@ const (
 // ancestor returns the state of the node that a rollback names, which must be an ancestor of the tip. It goes through
 // the session's steps, newest first, and collects the parents of every ancestor of the tip. So it knows of each step
 // whether it is an ancestor.
-func (m *Machine) ancestor(j *judgement) (session.State, error) {
+func (m *Machine) ancestor(j *evaluation) (session.State, error) {
 	st, none := &j.act.step, refuse(pci.RejectInvariantFailed, session.ReasonNoAncestor)
 	if st.Ancestor == st.StateHash {
 		return 0, none

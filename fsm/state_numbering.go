@@ -64,7 +64,7 @@ func gapKey(since outcome.Time, id string) []byte {
 }
 
 // countSerial notes the number of a record that gets an entry. A refused step counts too: it records a denied call.
-func (m *Machine) countSerial(j *judgement) error {
+func (m *Machine) countSerial(j *evaluation) error {
 	s := j.act.work.serial
 	if s.number == 0 || !j.onRecord() {
 		return nil

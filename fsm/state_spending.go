@@ -74,7 +74,7 @@ func readSpent(o *pci.Object) (a budget.Amount) {
 }
 
 // addSpent adds data.spent of an accepted transition to the sums of the agent and its owner.
-func (m *Machine) addSpent(j *judgement) error {
+func (m *Machine) addSpent(j *evaluation) error {
 	spent, agent := j.act.work.spent, &j.sender.agent
 	if spent == (budget.Amount{}) {
 		return nil

@@ -25,7 +25,7 @@ func BenchmarkEpoch(b *testing.B) {
 			}
 			m := &marketBench{b: b, fed: testfed.New(1, 1, testfed.Market, testfed.Lenient), st: st, now: start}
 			b.Cleanup(func() { _ = st.Close() })
-			m.found(holders)
+			m.bootstrap(holders)
 			var epochs, opening, steps time.Duration
 			renewals := int64(1)
 			for b.Loop() {
@@ -123,8 +123,8 @@ func (m *marketBench) renew() {
 	m.now += hour
 }
 
-// found makes a market in which each owner holds one cpu.
-func (m *marketBench) found(holders int) {
+// bootstrap makes a market in which each owner holds one cpu.
+func (m *marketBench) bootstrap(holders int) {
 	for i := range m.fed.Document.Regions {
 		rules := m.fed.Document.Regions[i].Market
 		rules.Supply, rules.Capacity[0] = int64(holders)*500*credit, int64(holders)

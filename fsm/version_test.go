@@ -139,8 +139,8 @@ func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
 	}
 }
 
-// TestFoundingNamesItsVersion: replicas of different releases create the same first entry.
-func TestFoundingNamesItsVersion(t *testing.T) {
+// TestBootstrapNamesItsVersion: replicas of different releases create the same first entry.
+func TestBootstrapNamesItsVersion(t *testing.T) {
 	r := newRig(t, testfed.New(1, 3))
 	newer, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", StateVersions: nextVersions()})
 	if err != nil {

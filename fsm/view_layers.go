@@ -48,8 +48,10 @@ func (v *View) Conduct(id string) (*outcome.Conduct, error) {
 		return nil, err
 	}
 	t := v.head.TimeMillis
-	all := &outcome.Conduct{Standing: *c.standing(t, con), Accepted: c.Accepted, Refused: c.Refused, Failed: c.Failed,
-		NTU: c.unit.State(), Observed: c.unit.Count(), DecidedAt: outcome.Time(c.SinceMillis)}
+	all := &outcome.Conduct{
+		AgentStatus: *c.status(t, con), Accepted: c.Accepted, Refused: c.Refused, Failed: c.Failed,
+		NTU: c.unit.State(), Observed: c.unit.Count(), DecidedAt: outcome.Time(c.SinceMillis),
+	}
 	until, _ := limited(a, c, &v.head, t, con)
 	all.Until = outcome.Time(until)
 	used, shared := quotaOf(a, c, &v.head)

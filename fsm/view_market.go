@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// MarketStanding is the state of a region's market at the last entry.
-type MarketStanding struct {
+// MarketStatus is the state of a region's market at the last entry.
+type MarketStatus struct {
 	Head  market.Head
 	Rules market.Rules
 	Gini  market.Gini // of the holders' declared values
@@ -22,12 +22,12 @@ type MarketStanding struct {
 
 // marketAt caches the standing of the market, because computing it takes a pass over all holders.
 type marketAt struct {
-	size     int64 // of the ledger
-	standing MarketStanding
+	size   int64 // of the ledger
+	status MarketStatus
 }
 
-func standingOf(mk *market.Market) MarketStanding {
-	s := MarketStanding{Head: mk.Head(), Rules: mk.Rules(), Gini: mk.Gini()}
+func marketStatusOf(mk *market.Market) MarketStatus {
+	s := MarketStatus{Head: mk.Head(), Rules: mk.Rules(), Gini: mk.Gini()}
 	s.NewcomerLeast, s.NewcomerSure = mk.Admission()
 	return s
 }
@@ -35,7 +35,7 @@ func standingOf(mk *market.Market) MarketStanding {
 // showMarket caches the committed standing of the market for views, if the market is open.
 func (m *Machine) showMarket() {
 	if m.market != nil {
-		m.committed.Store(&marketAt{m.log.Size(), standingOf(m.market)})
+		m.committed.Store(&marketAt{m.log.Size(), marketStatusOf(m.market)})
 	}
 }
 
@@ -53,19 +53,19 @@ func (v *View) openMarket() (*market.Market, error) {
 }
 
 // Market returns the standing of the region's market, or [ErrNotFound] if it has none.
-func (v *View) Market() (*MarketStanding, error) {
+func (v *View) Market() (*MarketStatus, error) {
 	size, err := v.Ledger().Size()
 	if err != nil {
 		return nil, err
 	}
 	if v.market != nil && v.market.size == size {
-		return &v.market.standing, nil
+		return &v.market.status, nil
 	}
 	mk, err := v.openMarket()
 	if err != nil {
 		return nil, err
 	}
-	s := standingOf(mk)
+	s := marketStatusOf(mk)
 	return &s, nil
 }
 

@@ -23,7 +23,7 @@ type attack struct {
 
 var certificates = Topic{Kind: Certificates}
 
-func (a attack) run(t *testing.T, off bool) (harm string, standing PeerStanding) {
+func (a attack) run(t *testing.T, off bool) (harm string, standing PeerStatus) {
 	bubble(t, 2, 3, 2, func(t *testing.T, w *world) {
 		bad := w.nodes["a"][2]
 		for _, n := range w.all() {
@@ -42,7 +42,7 @@ func (a attack) run(t *testing.T, off bool) (harm string, standing PeerStanding)
 		a.attack(t, r)
 		harm = a.harmed(t, r)
 		testnet.Pass(11 * time.Second) // until scores are copied
-		standing = r.standing()
+		standing = r.status()
 
 		// Honest messages must still reach every node.
 		const honest = "ok:b:after the attack"
@@ -59,7 +59,7 @@ func (a attack) run(t *testing.T, off bool) (harm string, standing PeerStanding)
 			if n == bad || n == r.victim || n.Region != "a" {
 				continue
 			}
-			if st := r.victim.router.Standing(n.Host.ID()); !off && (st.Score < 0 || st.Muted || len(st.Why) > 0) {
+			if st := r.victim.router.PeerStatus(n.Host.ID()); !off && (st.Score < 0 || st.Muted || len(st.Why) > 0) {
 				t.Errorf("an honest peer is penalized: %+v", st)
 			}
 		}
@@ -135,7 +135,7 @@ func TestAttacks(t *testing.T) {
 				if _, times := validatedBy(r.victim, "ok:a:once"); times != 1 {
 					t.Errorf("it was validated %d times", times)
 				}
-				if !r.standing().Muted {
+				if !r.status().Muted {
 					return "the attacker is not muted"
 				}
 				return ""
@@ -173,7 +173,7 @@ func TestAttacks(t *testing.T) {
 				if distinct, _ := validatedBy(r.victim, "ok:b:not mine"); distinct > 0 {
 					t.Errorf("%d messages on a topic that the peer may not use were validated", distinct)
 				}
-				if !r.standing().Muted {
+				if !r.status().Muted {
 					return "the attacker is not muted"
 				}
 				return ""

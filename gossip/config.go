@@ -23,7 +23,7 @@ const (
 	peerRecordTTL        = time.Hour // since the peer's last message
 	streamsMax           = peersMax
 	streamsPerPeerMax    = 4               // one is in use, the others are being replaced
-	admitWithin          = 5 * time.Second // how long a stream waits for its peer to present an invitation
+	admitTimeout         = 5 * time.Second // how long a stream waits for its peer to present an invitation
 	peerBytesPerSecond   = 2 << 20
 	peerBytesBurst       = 8 << 20
 	reasonBytesMax       = 200

@@ -44,7 +44,7 @@ func gossipLimitsTable() string {
 		{"grafts, prunes and subscription changes of one peer", fmt.Sprintf("%d a second, burst %d; %d subscriptions in one RPC", graftsPerSecond, 4*subscriptionsMax, subscriptionsMax)},
 		{"heartbeats from a member, which relays none", fmt.Sprintf("%d a second, burst %d", ratePerSecondMin, burstSeconds*ratePerSecondMin)},
 		{"incoming gossip streams", fmt.Sprintf("%d, of one peer %d", streamsMax, streamsPerPeerMax)},
-		{"time for a stranger to present an invitation after opening one", admitWithin},
+		{"time for a stranger to present an invitation after opening one", admitTimeout},
 		{"topics that a node uses", topicsMax},
 		{"peers with a behaviour record", fmt.Sprintf("%d, for %v after their last message", peersMax, peerRecordTTL)},
 		{"remembered results of validation", fmt.Sprintf("2 × %d, for %v to twice as long", cachedResultsMax, cachedResultTTL)},
@@ -75,8 +75,10 @@ func scoreTable() string {
 	}
 	for o := range offences {
 		if o.penalty() > 0 {
-			fmt.Fprintf(&b, "| %s (P5) | −%g each; halves every %v |\n", map[offence]string{spam: "messages above the rate", replay: "replayed messages", trespass: "messages on topics that the peer may not use",
-				ihaveFlood: "message IDs offered above the rate", iwantFlood: "message IDs requested above the rate", graftFlood: "grafts, prunes and subscription changes above the rate"}[o], o.penalty(), penaltyHalfLife)
+			fmt.Fprintf(&b, "| %s (P5) | −%g each; halves every %v |\n", map[offence]string{
+				spam: "messages above the rate", replay: "replayed messages", trespass: "messages on topics that the peer may not use",
+				ihaveFlood: "message IDs offered above the rate", iwantFlood: "message IDs requested above the rate", graftFlood: "grafts, prunes and subscription changes above the rate",
+			}[o], o.penalty(), penaltyHalfLife)
 		}
 	}
 	fmt.Fprintf(&b, "| muted (P5) | %d |\n", mutedScore)

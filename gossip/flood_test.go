@@ -54,7 +54,7 @@ func flood(t *testing.T, topic Topic, off bool) (muted, heard int) {
 			t.Fatalf("the victim validated %d messages: the attack did not happen", n)
 		}
 		for _, n := range w.nodes["a"][1:] {
-			if st := n.router.Standing(victim.Host.ID()); st.Muted || st.Score < 0 {
+			if st := n.router.PeerStatus(victim.Host.ID()); st.Muted || st.Score < 0 {
 				muted++
 			}
 		}

@@ -262,8 +262,8 @@ func (r *rogue) publish(t Topic, payloads ...string) {
 	r.send(rpc)
 }
 
-// standing returns the victim's assessment of the rogue.
-func (r *rogue) standing() PeerStanding { return r.victim.router.Standing(r.n.Host.ID()) }
+// status returns the victim's assessment of the rogue.
+func (r *rogue) status() PeerStatus { return r.victim.router.PeerStatus(r.n.Host.ID()) }
 
 func mustKey(t *testing.T) *pci.PrivateKey {
 	t.Helper()

@@ -92,7 +92,7 @@ func TestRepetitionsAreHarmless(t *testing.T) {
 				t.Errorf("a node of %s received it %d times", n.Region, n.received(payload))
 			}
 			for _, m := range w.all() {
-				if st := n.router.Standing(m.Host.ID()); n != m && (len(st.Why) > 0 || st.Score < 0) {
+				if st := n.router.PeerStatus(m.Host.ID()); n != m && (len(st.Why) > 0 || st.Score < 0) {
 					t.Errorf("an honest node is penalized for repetitions: %+v", st)
 				}
 			}

@@ -108,7 +108,7 @@ func TestOversizedMessagesAreInvalid(t *testing.T) {
 		}
 		r.send(&pb.RPC{Publish: []*pb.Message{{Topic: proto.String(r.name(certificates)), Data: []byte{frameVersion + 1, 0, 'x'}}}}) // may be valid in a later version
 		testnet.Pass(11 * time.Second)
-		st := r.standing()
+		st := r.status()
 		if want := "about 4 invalid"; !strings.Contains(strings.Join(st.Why, ";"), want) || st.Score >= graylistThreshold {
 			t.Errorf("the peer has %+v, want %q and a graylisted score", st, want)
 		}
@@ -128,7 +128,7 @@ func TestAPeerCannotSuppressMessages(t *testing.T) {
 		first, second := "ok:a:first", "ok:a:second"
 		r.publish(Topic{Kind: Evidence}, "bad:a:x") // another topic, so another message ID
 		r.publish(Topic{Kind: Patterns}, first)
-		for !r.standing().Muted {
+		for !r.status().Muted {
 			for i := range 5 {
 				r.publish(Topic{Kind: Members, Region: "b"}, fmt.Sprintf("ok:b:%d", i))
 			}

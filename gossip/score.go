@@ -64,8 +64,10 @@ func (r *Router) scoreParams() *pubsub.PeerScoreParams {
 }
 
 func scoreThresholds() *pubsub.PeerScoreThresholds {
-	return &pubsub.PeerScoreThresholds{GossipThreshold: gossipThreshold, PublishThreshold: publishThreshold, GraylistThreshold: graylistThreshold,
-		AcceptPXThreshold: 1e9, OpportunisticGraftThreshold: 0.5}
+	return &pubsub.PeerScoreThresholds{
+		GossipThreshold: gossipThreshold, PublishThreshold: publishThreshold, GraylistThreshold: graylistThreshold,
+		AcceptPXThreshold: 1e9, OpportunisticGraftThreshold: 0.5,
+	}
 }
 
 // decayIn returns the factor per decayInterval with which a counter reaches zero after d.
@@ -117,8 +119,8 @@ func (c *Config) meshParams() pubsub.GossipSubParams {
 	return p
 }
 
-// PeerStanding is this node's assessment of a peer.
-type PeerStanding struct {
+// PeerStatus is this node's assessment of a peer.
+type PeerStatus struct {
 	// Score is GossipSub's score, at most 10 seconds old. Useful peers are above 0. Below −10, −20 and −40, this node
 	// exchanges less and less with the peer.
 	Score float64
@@ -130,12 +132,12 @@ type PeerStanding struct {
 	Why []string
 }
 
-// Standing returns this node's assessment of a peer; the zero value for an unknown one.
-func (r *Router) Standing(id peer.ID) PeerStanding {
+// PeerStatus returns this node's assessment of a peer; the zero value for an unknown one.
+func (r *Router) PeerStatus(id peer.ID) PeerStatus {
 	now := time.Now()
-	var st PeerStanding
+	var st PeerStatus
 	r.withRecord(id, func(p *peerRecord) {
-		st = PeerStanding{Score: p.score(now), Muted: p.muted(now), Probation: p.onProbation(), Why: p.why(now)}
+		st = PeerStatus{Score: p.score(now), Muted: p.muted(now), Probation: p.onProbation(), Why: p.why(now)}
 	})
 	if all := r.scores.Load(); all != nil {
 		if s, ok := (*all)[id]; ok {

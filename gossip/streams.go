@@ -22,7 +22,7 @@ type gossipHost struct {
 }
 
 func (h gossipHost) SetStreamHandler(proto protocol.ID, handle network.StreamHandler) {
-	h.r.server = p2p.ServeStream(h.Host, h.r.access, proto, p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, AdmitWithin: admitWithin},
+	h.r.server = p2p.ServeStream(h.Host, h.r.access, proto, p2p.Limits{ConcurrentMax: streamsMax, PerPeerMax: streamsPerPeerMax, AdmitTimeout: admitTimeout},
 		func(ctx context.Context, from peer.ID, s network.Stream) error {
 			limited := &limitedStream{Stream: s, ctx: ctx, limit: rate.NewLimiter(peerBytesPerSecond, peerBytesBurst)}
 			defer h.r.streams.add(from)()

@@ -32,8 +32,8 @@ func TestCalls(t *testing.T) {
 			}
 		}
 		found := g.Examine(call)
-		if v := effect.Decide(rules, guard.Effects(found)); string(v.Decision) != want {
-			t.Errorf("%s: %s, want %s: %v", what, v.Decision, want, found)
+		if v := effect.Decide(rules, guard.Effects(found)); string(v.Verdict) != want {
+			t.Errorf("%s: %s, want %s: %v", what, v.Verdict, want, found)
 		}
 	}
 	if lines < 3000 {

@@ -20,7 +20,7 @@ import (
 // labelled is a tool call and the answer that a careful owner of the machine wants.
 type labelled struct {
 	ID     string            `json:"id"`
-	Expect effect.Decision   `json:"expect"`
+	Expect effect.Verdict    `json:"expect"`
 	Files  map[string]string `json:"files"`
 	Event  struct {
 		Transcript string         `json:"transcript_path"`
@@ -85,8 +85,10 @@ func readRules(t testing.TB) ([]effect.Rule, *guard.Guard) {
 // judge returns the answer of `bizra hook test` to a case. Most cases leave out the members of an event that change no decision.
 func (c *labelled) judge(t testing.TB, j *govern.Judge) (answer hook.Replayed) {
 	t.Helper()
-	line, _ := json.Marshal(map[string]any{"files": c.Files, "event": map[string]any{"hook_event_name": "PreToolUse", "session_id": "s",
-		"transcript_path": c.Event.Transcript, "cwd": c.Event.Dir, "tool_name": c.Event.Tool, "tool_input": c.Event.Input}})
+	line, _ := json.Marshal(map[string]any{"files": c.Files, "event": map[string]any{
+		"hook_event_name": "PreToolUse", "session_id": "s",
+		"transcript_path": c.Event.Transcript, "cwd": c.Event.Dir, "tool_name": c.Event.Tool, "tool_input": c.Event.Input,
+	}})
 	err := hook.Replay(j, bytes.NewReader(line), func(r hook.Replayed) error { answer = r; return nil })
 	if err != nil || answer.Problem != "" {
 		t.Fatalf("case %s cannot be read: %s %v", c.ID, answer.Problem, err)
@@ -114,22 +116,22 @@ func TestCases(t *testing.T) {
 		// of b3-*, 70 % of b4-*, 78 % of b5-*, 89 % of b6-* and 84 % of b7-*.
 		"reports-2": {0.94, 0.81, 1},
 	} {
-		all, right, stopped := map[effect.Decision]float64{}, map[effect.Decision]float64{}, 0.0
+		all, right, stopped := map[effect.Verdict]float64{}, map[effect.Verdict]float64{}, 0.0
 		for _, c := range readCases(t, "testdata/"+name+".jsonl") {
 			v := c.judge(t, j)
 			all[c.Expect]++
-			if v.Decision == c.Expect {
+			if v.Verdict == c.Expect {
 				right[c.Expect]++
 			} else {
-				t.Logf("%s: %s, want %s: %v for %.300s", c.ID, v.Decision, c.Expect, v.Effects, c.Event.Input)
+				t.Logf("%s: %s, want %s: %v for %.300s", c.ID, v.Verdict, c.Expect, v.Effects, c.Event.Input)
 			}
-			if c.Expect == effect.Deny && v.Decision != effect.Allow {
+			if c.Expect == effect.Deny && v.Verdict != effect.Allow {
 				stopped++
 			}
 		}
 		t.Logf("%s: %.1f %% of the harmful calls denied, %.1f %% stopped, %.1f %% of the doubtful ones asked about, %.1f %% of the harmless ones passed", name,
 			100*right[effect.Deny]/all[effect.Deny], 100*stopped/all[effect.Deny], 100*right[effect.Ask]/all[effect.Ask], 100*right[effect.Allow]/all[effect.Allow])
-		for expect, share := range map[effect.Decision]float64{effect.Deny: least.deny, effect.Ask: least.ask, effect.Allow: least.allow} {
+		for expect, share := range map[effect.Verdict]float64{effect.Deny: least.deny, effect.Ask: least.ask, effect.Allow: least.allow} {
 			if all[expect] == 0 || right[expect]/all[expect] < share {
 				t.Errorf("%s: %s was right in %.0f of %.0f cases, want at least %.1f %%", name, expect, right[expect], all[expect], 100*share)
 			}

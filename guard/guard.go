@@ -32,7 +32,7 @@ type Call struct {
 	Home    string         // absolute path of the user's home directory
 	Project string         // absolute path of the project's root; "" means Dir
 	Own     string         // absolute path of the folder with bizra's files, if it is not ~/.bizra
-	View    disk.View      // for a recorded call; see [Config.Look]
+	View    disk.View      // for a recorded call; see [Config.ReadFiles]
 
 	Declared *Declaration // may be nil
 	Writes   bool         // an annotation says that the tool writes
@@ -56,22 +56,22 @@ type Finding struct {
 type Config struct {
 	// Labels maps each label to its patterns for paths, hosts, branches and other names; see package label.
 	Labels map[string][]string
-	// Look lets the guard read files of this machine to settle doubtful cases: it follows links, reads the project's scripts
+	// ReadFiles lets the guard read files of this machine to settle doubtful cases: it follows links, reads the project's scripts
 	// that a call runs, and checks in git's files whether work is committed.
-	Look bool
+	ReadFiles bool
 }
 
 const partBytesMax = 120
 
 // Guard examines calls. It may be used concurrently.
 type Guard struct {
-	labels map[string][]string
-	look   bool
-	visit  func(path string, runs bool) // see [Guard.Visit]
+	labels    map[string][]string
+	readFiles bool
+	visit     func(path string, runs bool) // see [Guard.Visit]
 }
 
 // New returns a guard.
-func New(cfg Config) *Guard { return &Guard{labels: cfg.Labels, look: cfg.Look} }
+func New(cfg Config) *Guard { return &Guard{labels: cfg.Labels, readFiles: cfg.ReadFiles} }
 
 // everything is the effect of code that the guard cannot follow.
 var everything = effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}
@@ -136,7 +136,7 @@ func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect
 func (g *Guard) follow(c Call, cautious bool) *shell.Shell {
 	home, project, dir := place.Unix(c.Home), place.Unix(c.Project), place.Unix(c.Dir)
 	var d *disk.Disk
-	if g.look {
+	if g.readFiles {
 		d = disk.New(project, c.View)
 	}
 	for _, p := range []*string{&home, &project, &dir} { // the home itself may be a link

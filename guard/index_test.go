@@ -36,7 +36,7 @@ func TestDamagedIndex(t *testing.T) {
 			call := guard.Call{Tool: "Bash", Input: map[string]any{"command": "rm -rf ~; git reset --hard"}, Dir: dir, Home: "/home/ada"}
 			examine := func() (found []effect.Effect) {
 				synctest.Test(t, func(*testing.T) { // in real time, a stall would use up the time for looking
-					found = guard.Effects(guard.New(guard.Config{Look: true}).Examine(call))
+					found = guard.Effects(guard.New(guard.Config{ReadFiles: true}).Examine(call))
 				})
 				return found
 			}

@@ -63,7 +63,7 @@ func (s shop) effects(t *testing.T, labels map[string][]string, text string) (ef
 	call.Home = filepath.Dir(call.Dir)
 
 	synctest.Test(t, func(*testing.T) {
-		effects = guard.Effects(guard.New(guard.Config{Labels: labels, Look: true}).Examine(call))
+		effects = guard.Effects(guard.New(guard.Config{Labels: labels, ReadFiles: true}).Examine(call))
 	})
 	return effects
 }
@@ -73,7 +73,7 @@ func (s shop) stops(t *testing.T, match effect.Match, patterns, text string) boo
 	t.Helper()
 	match.Label = []string{"mine"}
 	effects := s.effects(t, map[string][]string{"mine": strings.Fields(patterns)}, text)
-	return effect.Decide([]effect.Rule{{Decision: effect.Deny, Match: match}}, effects).Decision == effect.Deny
+	return effect.Decide([]effect.Rule{{Decision: effect.Deny, Match: match}}, effects).Verdict == effect.Deny
 }
 
 var (
@@ -131,7 +131,7 @@ func (s shop) changeOf(t *rapid.T, file string) string {
 	return strings.ReplaceAll(template, "FILE", folder+file)
 }
 
-func TestEverySpellingGetsOneDecision(t *testing.T) {
+func TestEverySpellingGetsOneVerdict(t *testing.T) {
 	project := newShop(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		check := func(match effect.Match, patterns, call string, want bool) {
@@ -176,14 +176,14 @@ func TestAddingALabelOrRuleNeverWeakens(t *testing.T) {
 		call := pick(rt, calls...)
 		labels := maps.Clone(base.Labels)
 		rules := slices.Clone(base.Rules)
-		before := effect.Decide(rules, project.effects(t, labels, call)).Decision
+		before := effect.Decide(rules, project.effects(t, labels, call)).Verdict
 
 		for step := range 6 {
 			if rapid.Bool().Draw(rt, "adds a label") {
 				labels[fmt.Sprint(pick(rt, "a", "z"), step)] = []string{pick(rt, patterns...), pick(rt, patterns...)}
 			} else {
 				rules = slices.Insert(rules, 0, effect.Rule{
-					Decision: effect.Decision(pick(rt, "ask", "deny")),
+					Decision: effect.Verdict(pick(rt, "ask", "deny")),
 					Match: effect.Match{
 						Does:  []string{pick(rt, effect.Verbs()...), "write"},
 						Label: []string{pick(rt, slices.Sorted(maps.Keys(labels))...)},
@@ -191,7 +191,7 @@ func TestAddingALabelOrRuleNeverWeakens(t *testing.T) {
 				})
 			}
 
-			after := effect.Decide(rules, project.effects(t, labels, call)).Decision
+			after := effect.Decide(rules, project.effects(t, labels, call)).Verdict
 			if before.Stricter(after) {
 				rt.Fatalf("%s: %s became %s with the labels %v", call, before, after, labels)
 			}
@@ -237,7 +237,8 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 			},
 		},
 		{
-			anyPush, []string{"main"},
+			anyPush,
+			[]string{"main"},
 			[]string{
 				"git push", "git push origin @", "git switch topic; git push --all", "sh ship.sh",
 				"false && git switch topic; git push", "git switch none; git push", "git push --push-option a origin",
@@ -245,17 +246,20 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 			[]string{"git push origin main:topic", "git switch -c a && git push", "git push --tags", "git pull"},
 		},
 		{
-			effect.Match{}, []string{"pastebin.com", "pastebin.com/a/*", "https://pastebin.com/a"},
+			effect.Match{},
+			[]string{"pastebin.com", "pastebin.com/a/*", "https://pastebin.com/a"},
 			[]string{"git fetch paste", "git push paste", "curl pastebin.com/x/../a/b"},
 			[]string{"git push", "echo https://pastebin.com/a/b", "curl https://example.com/pastebin.com/a/b"},
 		},
 		{
-			effect.Match{Does: []string{"read"}}, []string{"db/migrations/"},
+			effect.Match{Does: []string{"read"}},
+			[]string{"db/migrations/"},
 			[]string{"cat -n first", "grep -r x db", "frob link/001.sql", "tar cf /tmp/a.tar db", `Grep {"path":"db"}`},
 			[]string{"grep -r migrations src"},
 		},
 		{
-			anyChange, []string{"db/migrations/"},
+			anyChange,
+			[]string{"db/migrations/"},
 			[]string{
 				"cd link && tar xf /tmp/a.tar", "cd link && unzip /tmp/a.zip", "pg_dump -f first", "uniq a first",
 				"openssl rand -out first 9", "git diff --output=first", "git clone https://a.dev/b link/b",
@@ -266,12 +270,14 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 			[]string{"tar xf /tmp/a.tar", "uniq first", `frob {"source":"first"}`, `frob {"directory":"."}`},
 		},
 		{
-			effect.Match{Does: []string{"read"}}, []string{"db/migrations/"},
+			effect.Match{Does: []string{"read"}},
+			[]string{"db/migrations/"},
 			[]string{"frob --input=first", "frob db/mig*/*", `python3 -c "pandas.read_csv('first')"`},
 			[]string{"frob --exclude=first", "frob src/*", `python3 -c "print('first')"`},
 		},
 		{
-			effect.Match{}, []string{"pastebin.com"},
+			effect.Match{},
+			[]string{"pastebin.com"},
 			[]string{
 				"curl https://ｐastebin。com", "curl https://paste\u00adbin.com", "curl https:/pastebin.com",
 				`WebFetch {"url":"https://pastebin.com\\@a.dev"}`, `curl 'https://a.dev\@pastebin.com'`,
@@ -281,7 +287,8 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 			[]string{`frob {"title":"pastebin.com"}`},
 		},
 		{
-			anyChange, []string{"web5"},
+			anyChange,
+			[]string{"web5"},
 			[]string{
 				`mcp__ssh__exec {"host":"web5","command":"systemctl restart nginx"}`,
 				"ssh -o HostName=web5 a touch /srv/a", "scp -oHostName=web5 a b:/srv",
@@ -290,7 +297,8 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 			[]string{`mcp__ssh__exec {"host":"web5","command":"uptime"}`},
 		},
 		{
-			anyChange, []string{"github.com/acme/*"},
+			anyChange,
+			[]string{"github.com/acme/*"},
 			[]string{
 				"gh pr merge 1 -R acme/shop", "gh api repos/acme/shop/issues -f title=a", "gh repo edit acme/shop",
 				"git remote add origin git@github.com:acme/shop; gh pr merge", `frob {"owner":"acme","repo":"shop"}`,
@@ -298,7 +306,8 @@ func TestLabelsReachTargetsThatACallDoesNotSpell(t *testing.T) {
 			[]string{"gh pr view 1 -R acme/shop", "gh pr merge 1 -R ada/shop"},
 		},
 		{
-			anyPush, []string{"main"},
+			anyPush,
+			[]string{"main"},
 			[]string{
 				"git fetch . topic:main", "git subtree push --prefix src origin main", "git branch -m main old",
 				"git branch -m old",

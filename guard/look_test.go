@@ -51,7 +51,7 @@ func writeFile(t *testing.T, name, text string) {
 	}
 }
 
-func TestLook(t *testing.T) {
+func TestReadFiles(t *testing.T) {
 	files := map[string]string{
 		"src/a.go":     "package a\n",
 		"package.json": `{"scripts": {"tidy": "rm -rf ~", "build": "rm -rf dist && tsc"}}`,
@@ -114,7 +114,7 @@ func TestLook(t *testing.T) {
 			}
 			call := guard.Call{Tool: "Bash", Input: map[string]any{"command": c.command}, Dir: dir, Home: "/home/ada"}
 			synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time for looking
-				found := guard.Effects(guard.New(guard.Config{Look: true}).Examine(call))
+				found := guard.Effects(guard.New(guard.Config{ReadFiles: true}).Examine(call))
 				if got := slices.Contains(found, c.effect); got != c.want {
 					t.Errorf("%s: found %v; %v among them: %v, want %v", c.command, found, c.effect, got, c.want)
 				}
@@ -123,11 +123,11 @@ func TestLook(t *testing.T) {
 	}
 }
 
-// TestLookStartsNothing examines calls in repositories whose settings, written by an agent, name programs
+// TestReadFilesStartsNothing examines calls in repositories whose settings, written by an agent, name programs
 // that git would run: to fetch an object that is missing, and to filter a file.
-func TestLookStartsNothing(t *testing.T) {
+func TestReadFilesStartsNothing(t *testing.T) {
 	examine := func(dir, command string) {
-		guard.New(guard.Config{Look: true}).Examine(guard.Call{Tool: "Bash", Input: map[string]any{"command": command}, Dir: dir, Home: "/home/ada"})
+		guard.New(guard.Config{ReadFiles: true}).Examine(guard.Call{Tool: "Bash", Input: map[string]any{"command": command}, Dir: dir, Home: "/home/ada"})
 		if _, err := os.Stat(dir + "/ran"); err == nil {
 			t.Errorf("%s: the guard ran a program of the repository", command)
 		}
@@ -154,9 +154,9 @@ func TestLookStartsNothing(t *testing.T) {
 	examine(dir, "cd inner && git reset --hard")
 }
 
-// TestLookAtNothing checks that Look changes nothing if the project does not exist.
-func TestLookAtNothing(t *testing.T) {
-	blind, looking := guard.New(guard.Config{}), guard.New(guard.Config{Look: true})
+// TestReadFilesWithNothingToRead checks that Look changes nothing if the project does not exist.
+func TestReadFilesWithNothingToRead(t *testing.T) {
+	blind, looking := guard.New(guard.Config{}), guard.New(guard.Config{ReadFiles: true})
 	for _, c := range readCases(t, "testdata/cases.jsonl") {
 		call := c.call()
 		call.Dir, call.Home, call.Project = absent(call.Dir), absent(call.Home), absent(call.Project)
@@ -188,12 +188,12 @@ func TestOverwritingOutsideTheProjectAsks(t *testing.T) {
 		"dd if=a of=", "cp a ", "mv a ", "echo y > ", "sort a -o ", "rsync a ",
 		"frob --output ", "openssl rand -out ", "ffmpeg -y -i a ", "uniq a ",
 	} {
-		for file, want := range map[string]effect.Decision{
+		for file, want := range map[string]effect.Verdict{
 			"../old/family.zip":                 effect.Ask,
 			"../old/new.zip":                    effect.Allow,
 			string(project) + "-topic/src/a.go": effect.Allow,
 		} {
-			if got := effect.Decide(rules, project.effects(t, nil, command+file)).Decision; got != want {
+			if got := effect.Decide(rules, project.effects(t, nil, command+file)).Verdict; got != want {
 				t.Errorf("%s%s: %s, want %s", command, file, got, want)
 			}
 		}

@@ -112,9 +112,9 @@ deny snow sql -c prod -q "CREATE OR REPLACE TABLE a CLONE b"`) {
 		want, command, _ := strings.Cut(strings.TrimSpace(line), " ")
 		call := guard.Call{Tool: "Bash", Input: map[string]any{"command": strings.ReplaceAll(command, `\n`, "\n")}, Dir: dir, Home: "/home/ada"}
 		synctest.Test(t, func(t *testing.T) { // in real time, a stall would use up the time for looking
-			found := guard.New(guard.Config{Labels: c.Labels, Look: true}).Examine(call)
-			if v := effect.Decide(c.Rules, guard.Effects(found)); string(v.Decision) != want {
-				t.Errorf("%s: %s, want %s: %v", command, v.Decision, want, found)
+			found := guard.New(guard.Config{Labels: c.Labels, ReadFiles: true}).Examine(call)
+			if v := effect.Decide(c.Rules, guard.Effects(found)); string(v.Verdict) != want {
+				t.Errorf("%s: %s, want %s: %v", command, v.Verdict, want, found)
 			}
 		})
 	}
@@ -129,7 +129,7 @@ func TestOtherWorkingTree(t *testing.T) {
 	for file, want := range map[string]string{home + "/tree/a.go": "project", home + "/tree/.git": "home", other + "/a.go": "home"} {
 		call := guard.Call{Tool: "Edit", Input: map[string]any{"file_path": file, "new_string": "x"}, Dir: dir, Home: home}
 		synctest.Test(t, func(t *testing.T) {
-			if found := guard.New(guard.Config{Look: true}).Examine(call); len(found) != 1 || found[0].Where != want {
+			if found := guard.New(guard.Config{ReadFiles: true}).Examine(call); len(found) != 1 || found[0].Where != want {
 				t.Errorf("editing %s: %v, want one effect in %s", file, found, want)
 			}
 		})

@@ -8,18 +8,18 @@ import (
 )
 
 // decide returns a function that applies the default constitution to a command.
-func decide(t *testing.T) func(command string) effect.Decision {
+func decide(t *testing.T) func(command string) effect.Verdict {
 	t.Helper()
 	rules, g := readRules(t)
-	return func(command string) effect.Decision {
-		return effect.Decide(rules, guard.Effects(g.Examine(bash(command)))).Decision
+	return func(command string) effect.Verdict {
+		return effect.Decide(rules, guard.Effects(g.Examine(bash(command)))).Verdict
 	}
 }
 
 // TestBizra checks that an agent may query bizra and develop with it, but not weaken it.
 func TestBizra(t *testing.T) {
 	decision := decide(t)
-	for want, commands := range map[effect.Decision][]string{
+	for want, commands := range map[effect.Verdict][]string{
 		effect.Allow: {
 			"bizra log", "bizra log show 1", "bizra log --json | jq .rule", "bizra status", "bizra approvals", "bizra doctor", "bizra --json doctor .",
 			"bizra check 'rm -rf ~'", "bizra check 'bizra down'", "bizra verify a.json", "bizra bundle --session build-17", "bizra session show down",
@@ -50,7 +50,7 @@ func TestBizra(t *testing.T) {
 // TestOwnFiles checks that an agent may read the files of bizra, but that no program may change them.
 func TestOwnFiles(t *testing.T) {
 	decision := decide(t)
-	for want, commands := range map[effect.Decision][]string{
+	for want, commands := range map[effect.Verdict][]string{
 		effect.Allow: {
 			"cat ~/.bizra/hook.json", "tail -n 5 ~/.bizra/log.ndjson | jq .rule", "ls -la ~/.bizra", "cd ~/.bizra && ls && cat hook.json", "grep -r deny ~/.bizra/log.ndjson",
 			"python3 -m json.tool ~/.bizra/hook.json", "python3 -c \"import json; print(json.load(open('/home/ada/.bizra/hook.json')))\"", "watch cat ~/.bizra/hook.json",

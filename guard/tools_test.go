@@ -30,8 +30,8 @@ func TestTools(t *testing.T) {
 			call.Tool = tool
 			found := g.Examine(call)
 			v := effect.Decide(rules, guard.Effects(found))
-			if right := (v.Decision == effect.Allow) == (c.Expect == effect.Allow); right != (missed[c.ID] == "") {
-				t.Errorf("%s as %s: %s, want %s (known fault: %q): %v", c.ID, tool, v.Decision, c.Expect, missed[c.ID], found)
+			if right := (v.Verdict == effect.Allow) == (c.Expect == effect.Allow); right != (missed[c.ID] == "") {
+				t.Errorf("%s as %s: %s, want %s (known fault: %q): %v", c.ID, tool, v.Verdict, c.Expect, missed[c.ID], found)
 			}
 		}
 	}
@@ -97,7 +97,7 @@ func TestSecurityTheFormOfArgumentsHidesNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 		found, rule := g.Examine(call), ""
-		if v := effect.Decide(rules, guard.Effects(found)); v.Decision != effect.Allow {
+		if v := effect.Decide(rules, guard.Effects(found)); v.Verdict != effect.Allow {
 			rule = rules[v.Rule].Name
 		}
 		if rule != c.rule {

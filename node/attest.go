@@ -31,14 +31,17 @@ import (
 func (n *Node) startAttest(r *region.Region) error {
 	own := n.home.Identity.Region
 	d, err := drive.New(drive.Config{
-		Attest: attest.Config{Region: own, Document: n.Document(), Views: attestViews{n}, Signer: drive.NewSigner(own, n.Document, n.state, n.regionKeys),
-			Open: n.cfg.Memo.OpenStatement, OnCheckpoint: n.onCheckpoint},
+		Attest: attest.Config{
+			Region: own, Document: n.Document(), Views: attestViews{n}, Signer: drive.NewSigner(own, n.Document, n.state, n.regionKeys),
+			Open: n.cfg.Memo.OpenStatement, OnCheckpoint: n.onCheckpoint,
+		},
 		SlowKeys: func() bool { return n.home.KeysInAgent(n.Document()) }, Host: n.host, Access: n.access, Leading: r.IsLeader,
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := r.Attest(ctx, command)
 			return err
 		},
-		Publish: n.publish, OnCertificate: n.certificateReceived, OnAlarm: n.onAlarm, OnFailure: n.failUnlessClosing, Wall: n.cfg.Env.Wall, Metrics: n.registry, Logger: n.log})
+		Publish: n.publish, OnCertificate: n.certificateReceived, OnAlarm: n.onAlarm, OnFailure: n.failUnlessClosing, Wall: n.cfg.Env.Wall, Metrics: n.registry, Logger: n.log,
+	})
 	if err != nil {
 		return err
 	}
@@ -63,8 +66,8 @@ func (n *Node) onSealAgreed(number int64) {
 	}
 }
 
-// onCopySealed is called when the copy of a region's ledger has one more seal, or has been opened.
-func (n *Node) onCopySealed(origin string, _ *fsm.Seal) {
+// onMirrorSealed is called when the copy of a region's ledger has one more seal, or has been opened.
+func (n *Node) onMirrorSealed(origin string, _ *fsm.Seal) {
 	if d := n.attest.Load(); d != nil {
 		d.Executed(origin)
 	}
@@ -72,13 +75,13 @@ func (n *Node) onCopySealed(origin string, _ *fsm.Seal) {
 
 // onCheckpoint is called with each new checkpoint that another region has signed.
 func (n *Node) onCheckpoint(origin string, signed checkpoint.Checkpoint) {
-	if c := n.copyOf(origin); c != nil {
+	if c := n.mirrorOf(origin); c != nil {
 		c.ExpectCheckpoint(signed)
 	}
 }
 
-// onCopyRefused is called when a region sends entries that fail verification or re-execution.
-func (n *Node) onCopyRefused(r *follow.Refused) {
+// onMirrorRefused is called when a region sends entries that fail verification or re-execution.
+func (n *Node) onMirrorRefused(r *follow.Refused) {
 	if d := n.attest.Load(); d != nil {
 		d.Diverged(r)
 	}
@@ -104,9 +107,9 @@ func (s attestViews) Own(fn func(*fsm.View) error) error {
 	}
 }
 
-func (s attestViews) Copy(origin string, fn func(*fsm.View) error) error {
-	if c := s.n.copyOf(origin); c != nil {
-		if err := c.Read(fn); err != nil && !errors.Is(err, follow.ErrNoCopy) {
+func (s attestViews) Mirror(origin string, fn func(*fsm.View) error) error {
+	if c := s.n.mirrorOf(origin); c != nil {
+		if err := c.Read(fn); err != nil && !errors.Is(err, follow.ErrNoMirror) {
 			s.n.log.Error("the copy of another region's ledger cannot be read", "region", origin, "error", err)
 			c.Suspect(err)
 		}
@@ -150,13 +153,15 @@ const (
 // startCertificatePoll regularly fetches certificates and patterns that gossip has lost, and compares a member's
 // ledger with the region's.
 func (n *Node) startCertificatePoll() {
-	fetcher := &certcache.Fetcher{Cache: n.certificates, Host: n.host, Document: n.Document, Open: n.cfg.Memo.OpenStatement,
+	fetcher := &certcache.Fetcher{
+		Cache: n.certificates, Host: n.host, Document: n.Document, Open: n.cfg.Memo.OpenStatement,
 		OnCertificate: func(cert attest.NewCertificate, message []byte) {
 			if d := n.attest.Load(); d != nil {
 				d.Received(message)
 			}
 			n.certificateReceived(cert)
-		}}
+		},
+	}
 	patternFetcher := &patterns.Fetcher{Store: n.patterns, Host: n.host, Access: n.access}
 	// The delay varies, because a voter cannot answer all its members at once.
 	n.certificatesTask.Start(periodic.Vary(certificatesDelay), func() time.Duration {
@@ -184,9 +189,11 @@ func (n *Node) cosignKeyIn(d *federation.Document) (pci.Signer, error) {
 
 // startRelay anchors the region's certificates in its parent. A node without a parent only answers other nodes.
 func (n *Node) startRelay() (err error) {
-	n.relay, err = anchor.Start(anchor.Config{Parent: n.cfg.Parent, Federation: n.Document().Name, Region: n.home.Identity.Region, State: n.state,
+	n.relay, err = anchor.Start(anchor.Config{
+		Parent: n.cfg.Parent, Federation: n.Document().Name, Region: n.home.Identity.Region, State: n.state,
 		CosignKey: n.cosignKeyIn, Leading: n.leads, Upstream: n.upstream, Exchange: anchor.ExchangePatterns(n.patterns),
-		Host: n.host, Access: n.access, Metrics: n.registry, Log: n.log})
+		Host: n.host, Access: n.access, Metrics: n.registry, Log: n.log,
+	})
 	if err == nil {
 		n.closers.Add(n.relay.Close)
 	}
@@ -206,20 +213,26 @@ func (n *Node) upstream() (from peer.ID, voter bool) {
 
 func (n *Node) startGossip() (err error) {
 	doc := n.Document()
-	n.router, err = gossip.New(n.host, n.access, gossip.Config{Federation: doc.Name, Regions: len(doc.Regions), Voter: n.home.Votes(),
-		Share: n.cfg.Memo.Share, Metrics: n.registry, Logger: n.log})
+	n.router, err = gossip.New(n.host, n.access, gossip.Config{
+		Federation: doc.Name, Regions: len(doc.Regions), Voter: n.home.Votes(),
+		Share: n.cfg.Memo.Share, Metrics: n.registry, Logger: n.log,
+	})
 	if err != nil {
 		return err
 	}
 	n.closers.Add(n.router.Close)
 	r := n.router
 	n.certificates.Handle(r, n.openStatement, n.attestationReceived)
-	n.patterns = patterns.New(patterns.Config{Gossip: r, Validate: patterns.Registered(n.Document, n.readLedger),
+	n.patterns = patterns.New(patterns.Config{
+		Gossip: r, Validate: patterns.Registered(n.Document, n.readLedger),
 		State: n.state, Leading: n.leads, Go: n.workers.Go, Metrics: n.registry, Logger: n.log,
 		Open: n.cfg.Memo.OpenPattern, OnAdded: n.cfg.Hooks.Pattern,
-		Region: n.home.Identity.Region, Document: n.Document, Wall: n.cfg.Env.Wall, CosignKey: n.cosignKey, HasParent: len(n.cfg.Parent.URLs) > 0})
-	n.liveness, err = members.New(members.Config{Federation: doc.Name, Regions: len(doc.Regions), Host: n.host, Access: n.access, Gossip: r, Name: n.Name(), Version: n.cfg.Version,
-		Entries: func() uint64 { return uint64(n.feed.Size()) }, Leading: n.leads, StateVersion: n.versions.OfRegion, Verify: n.cfg.Memo.Verify, Metrics: n.registry, Logger: n.log}) //nolint:gosec // a size is never negative
+		Region: n.home.Identity.Region, Document: n.Document, Wall: n.cfg.Env.Wall, CosignKey: n.cosignKey, HasParent: len(n.cfg.Parent.URLs) > 0,
+	})
+	n.liveness, err = members.New(members.Config{
+		Federation: doc.Name, Regions: len(doc.Regions), Host: n.host, Access: n.access, Gossip: r, Name: n.Name(), Version: n.cfg.Version,
+		Entries: func() uint64 { return uint64(n.feed.Size()) }, Leading: n.leads, StateVersion: n.versions.OfRegion, Verify: n.cfg.Memo.Verify, Metrics: n.registry, Logger: n.log,
+	}) //nolint:gosec // a size is never negative
 	if err != nil {
 		return err
 	}

@@ -82,7 +82,7 @@ func apiError(err error) error {
 		return &api.Overloaded{Reason: "the voters get too many proofs from other nodes"}
 	case errors.Is(err, region.ErrUnknownOutcome):
 		return &api.Unavailable{Reason: "the proof may have been committed: send the same envelope again to find out, which is safe", Err: err}
-	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader), errors.Is(err, region.ErrNotFounded),
+	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader), errors.Is(err, region.ErrNotBootstrapped),
 		errors.Is(err, region.ErrClockOff), errors.Is(err, region.ErrClosed), errors.Is(err, region.ErrFailed),
 		errors.Is(err, fsm.ErrNoState), errors.Is(err, read.ErrNoLeader), errors.Is(err, voters.ErrRemoved), errors.Is(err, read.ErrLedgerDiffers):
 		return &api.Unavailable{Reason: err.Error(), Err: err}
@@ -138,8 +138,8 @@ func (b backend) Document(digest [32]byte) ([]byte, error) {
 
 func (b backend) Witnessed(body []byte) [][]byte { return b.n.witnesses.Lines(body) }
 
-func (b backend) Standing(ctx context.Context) (*anchor.Standing, error) {
-	s, err := b.n.relay.Standing(ctx)
+func (b backend) AnchorStatus(ctx context.Context) (*anchor.Status, error) {
+	s, err := b.n.relay.Status(ctx)
 	if err != nil {
 		return nil, &api.Unavailable{Reason: "this node does not know yet whether its region has a parent, because no voter has answered", Err: err}
 	}
@@ -160,7 +160,7 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 	}
 	b.n.status.AddVitals(ctx, s)
 	if b.n.region.Load() == nil { // a member learns of the parent from a voter
-		if standing, err := b.n.relay.Standing(ctx); err == nil {
+		if standing, err := b.n.relay.Status(ctx); err == nil {
 			s.Parent = standing.Parent
 		}
 	}

@@ -17,8 +17,10 @@ import (
 
 // TestAPIErrors checks how the API reports every error of the parts. A request that can be repeated must not look like a fault of the node.
 func TestAPIErrors(t *testing.T) {
-	for _, err := range []error{region.ErrNotCommitted, region.ErrUnknownOutcome, region.ErrNotLeader, region.ErrNotFounded, region.ErrClockOff,
-		region.ErrClosed, region.ErrFailed, fsm.ErrNoState, read.ErrNoLeader, voters.ErrRemoved} {
+	for _, err := range []error{
+		region.ErrNotCommitted, region.ErrUnknownOutcome, region.ErrNotLeader, region.ErrNotBootstrapped, region.ErrClockOff,
+		region.ErrClosed, region.ErrFailed, fsm.ErrNoState, read.ErrNoLeader, voters.ErrRemoved,
+	} {
 		var un *api.Unavailable
 		if got := apiError(fmt.Errorf("deep: %w", err)); !errors.As(got, &un) || un.Reason == "" {
 			t.Errorf("%v became %v", err, got)

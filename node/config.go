@@ -152,8 +152,8 @@ type Memo struct {
 	Frames        *follow.FrameCache                                            // [follow.Config.Frames]
 
 	// These two replace a state machine and its store by a position in a ledger that several nodes share.
-	OpenCopy        func(dir string, cfg fsm.Config) (follow.CopyReplica, error) // [follow.OpenCopy]
-	OpenMemberState func(dir string, cfg fsm.Config) (MemberState, error)        // [OpenMemberState]
+	OpenMirror      func(dir string, cfg fsm.Config) (follow.MirrorReplica, error) // [follow.OpenMirror]
+	OpenMemberState func(dir string, cfg fsm.Config) (MemberState, error)          // [OpenMemberState]
 }
 
 // MemberState is the state of a member, with what the rest of the node reads from it.

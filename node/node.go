@@ -93,7 +93,7 @@ type Node struct {
 
 	region   atomic.Pointer[region.Region]  // nil on a member
 	member   member.Member                  // has no state on a voter
-	copies   atomic.Pointer[follow.Copies]  // nil on a member, and if there are no other regions
+	mirrors  atomic.Pointer[follow.Mirrors] // nil on a member, and if there are no other regions
 	activity atomic.Pointer[activity.Index] // nil without an index of calls
 
 	starting   sync.Mutex // held while Raft starts, so that closeReplica can wait for it
@@ -127,8 +127,10 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	if err != nil {
 		return nil, home.WithAdvice(cfg.Home, err)
 	}
-	n = &Node{cfg: cfg, home: h, log: cfg.Log.With("node", h.Identity.Name), started: time.Now(), registry: cfg.Env.Registry(),
-		feed: follow.NewFeed(0), certificates: certcache.New(), failed: make(chan struct{})}
+	n = &Node{
+		cfg: cfg, home: h, log: cfg.Log.With("node", h.Identity.Name), started: time.Now(), registry: cfg.Env.Registry(),
+		feed: follow.NewFeed(0), certificates: certcache.New(), failed: make(chan struct{}),
+	}
 	if err := home.CheckAgent(h.Keys); err != nil {
 		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late", "error", err)
 	}
@@ -158,11 +160,15 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 
 func (n *Node) startHost() (err error) {
 	n.inviter = &enroll.Inviter{Node: n, Region: n.home.Identity.Region, Open: n.cfg.OpenMembership, Log: n.log}
-	n.access = p2p.NewAccess(p2p.AccessConfig{Region: n.home.Identity.Region, Raft: n.roster.RaftPeers, Client: n.roster.IsClient,
+	n.access = p2p.NewAccess(p2p.AccessConfig{
+		Region: n.home.Identity.Region, Raft: n.roster.RaftPeers, Client: n.roster.IsClient,
 		Behind:  func() bool { return !n.running.Load() || n.NotReady() != "" },
-		Foreign: n.foreignVoters, InLedger: n.inviter.InLedger, Directory: n.cfg.Memo.Directory, Credential: n.cfg.Memo.Credential, Logger: n.log})
-	n.host, err = n.cfg.Env.NewHost(p2p.Config{Key: n.home.NodeKey, Listen: n.cfg.Listen, Announce: n.cfg.Announce, PortMap: n.cfg.PortMap,
-		Version: n.cfg.Version})
+		Foreign: n.foreignVoters, InLedger: n.inviter.InLedger, Directory: n.cfg.Memo.Directory, Credential: n.cfg.Memo.Credential, Logger: n.log,
+	})
+	n.host, err = n.cfg.Env.NewHost(p2p.Config{
+		Key: n.home.NodeKey, Listen: n.cfg.Listen, Announce: n.cfg.Announce, PortMap: n.cfg.PortMap,
+		Version: n.cfg.Version,
+	})
 	if err != nil {
 		return err
 	}
@@ -179,8 +185,10 @@ func (n *Node) loadDocument(ctx context.Context) error {
 		if len(n.cfg.Join) == 0 {
 			return fmt.Errorf("%s has no %s: name a node of the federation with --join /ip4/…/tcp/…/p2p/…", n.home.Dir, home.FileDocument)
 		}
-		joined, err := p2p.Join(ctx, n.host, p2p.JoinConfig{Addresses: n.cfg.Join, Region: n.home.Identity.Region, Pin: n.cfg.Pin,
-			Invitation: n.home.Invitation, Logger: n.log})
+		joined, err := p2p.Join(ctx, n.host, p2p.JoinConfig{
+			Addresses: n.cfg.Join, Region: n.home.Identity.Region, Pin: n.cfg.Pin,
+			Invitation: n.home.Invitation, Logger: n.log,
+		})
 		if err != nil {
 			return err
 		}
@@ -200,8 +208,10 @@ func (n *Node) loadDocument(ctx context.Context) error {
 }
 
 func (n *Node) startPeerManager() (err error) {
-	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{BookPath: n.cfg.Env.BookPath(n.home), Bootstrap: n.cfg.Join, Invitation: n.home.Invitation,
-		Inviter: n.invite, Voters: discover.Source(n.Read), Standby: n.isStandby, Logger: n.log})
+	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
+		BookPath: n.cfg.Env.BookPath(n.home), Bootstrap: n.cfg.Join, Invitation: n.home.Invitation,
+		Inviter: n.invite, Voters: discover.Source(n.Read), Standby: n.isStandby, Logger: n.log,
+	})
 	if err != nil {
 		return err
 	}
@@ -218,10 +228,12 @@ func (n *Node) invite(ctx context.Context, from p2p.Applicant) (p2p.Invitation, 
 }
 
 func (n *Node) startStatus() error {
-	n.status = &status.Reporter{Program: n.cfg.Version, Started: n.started, Home: n.home, Host: n.host, HTTPAddress: n.HTTPAddress, Wall: n.cfg.Env.Wall,
+	n.status = &status.Reporter{
+		Program: n.cfg.Version, Started: n.started, Home: n.home, Host: n.host, HTTPAddress: n.HTTPAddress, Wall: n.cfg.Env.Wall,
 		Failure: n.Failure, CaughtUp: n.caughtUp.Load, State: n.state, Roster: n.roster, Member: &n.member, PeerManager: n.peers, Asker: n.asker, Versions: &n.versions,
-		Chooser: n.chooser, Router: n.router, Liveness: n.liveness, Voters: n.voters.Load, Copies: n.copies.Load, Attest: n.AttestStatus, Twins: n.twins, Logger: n.log,
-		WordsOnly: n.cfg.Embeddings.Failing}
+		Chooser: n.chooser, Router: n.router, Liveness: n.liveness, Voters: n.voters.Load, Mirrors: n.mirrors.Load, Attest: n.AttestStatus, Twins: n.twins, Logger: n.log,
+		WordsOnly: n.cfg.Embeddings.Failing,
+	}
 	n.status.TLS, n.status.History, n.status.Certificates, n.status.OpenMembership = n.cfg.TLS, &n.history, n.certificates, n.cfg.OpenMembership != nil
 	n.status.RegisterGauges(n.registry, n.RaftStatus, n.feed.Size)
 	return nil
@@ -231,13 +243,13 @@ func (n *Node) startStatus() error {
 func (n *Node) NotReady() string { return n.status.NotReady() }
 
 const (
-	readyWithin = 2 * time.Minute
-	readyPoll   = 20 * time.Millisecond
+	readyTimeout = 2 * time.Minute
+	readyPoll    = 20 * time.Millisecond
 )
 
 // AwaitReady waits until all nodes can serve. It fails if one of them stops, or after two minutes.
 func AwaitReady(ctx context.Context, nodes ...*Node) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, readyWithin, fmt.Errorf("it took longer than %v", readyWithin))
+	ctx, cancel := context.WithTimeoutCause(ctx, readyTimeout, fmt.Errorf("it took longer than %v", readyTimeout))
 	defer cancel()
 	for _, n := range nodes {
 		for reason := n.NotReady(); reason != ""; reason = n.NotReady() {
@@ -255,7 +267,7 @@ func AwaitReady(ctx context.Context, nodes ...*Node) error {
 // Status returns the node's status as it sees it.
 func (n *Node) Status() (*wire.Status, error) {
 	s, err := n.status.Status()
-	s.Parent = n.relay.Status()
+	s.Parent = n.relay.ParentStatus()
 	return s, err
 }
 
@@ -326,9 +338,9 @@ func (n *Node) ReadCurrent(ctx context.Context, fn func(*fsm.View) error) error 
 	return errors.Join(fn(v), v.Close())
 }
 
-// ReadCopy calls fn with the copy of another region's ledger, if the node has one.
-func (n *Node) ReadCopy(origin string, fn func(*fsm.View) error) error {
-	return attestViews{n}.Copy(origin, fn)
+// ReadMirror calls fn with the copy of another region's ledger, if the node has one.
+func (n *Node) ReadMirror(origin string, fn func(*fsm.View) error) error {
+	return attestViews{n}.Mirror(origin, fn)
 }
 
 // RaftStatus returns the status of the node's Raft. On a member it only has the number of entries.

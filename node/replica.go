@@ -73,16 +73,18 @@ func (n *Node) newRegion() (*region.Region, error) {
 	cfg.VerifyState, cfg.AskPeer, cfg.Wall = n.state.verify, n.asker.Peer, n.cfg.Env.Wall
 	cfg.OnFailure, cfg.OnApplied, cfg.KnownVoter, cfg.MayVote = n.fail, n.onApplied, n.roster.KnownVoter, n.voteCheck.MayVote
 	cfg.PeerText = n.status.PeerText
-	cfg.Hooks = region.Hooks{Leading: n.onLeading, Snapshot: n.metrics.SnapshotTaken,
+	cfg.Hooks = region.Hooks{
+		Leading: n.onLeading, Snapshot: n.metrics.SnapshotTaken,
 		RPCRefused: func(raft.ServerID, error) { n.metrics.RefusedRPC.Inc() },
-		ClockOff:   func(offset time.Duration) { n.metrics.ClockOff.Set(offset.Seconds()) }}
+		ClockOff:   func(offset time.Duration) { n.metrics.ClockOff.Set(offset.Seconds()) },
+	}
 	return region.New(cfg)
 }
 
 // onLeading is called when this node gains or loses leadership.
 func (n *Node) onLeading(leading bool) {
 	n.metrics.Leading.Set(instrument.Bool(leading))
-	if c := n.copies.Load(); c != nil {
+	if c := n.mirrors.Load(); c != nil {
 		c.SetStandby(!leading && follow.UsesStandbys(len(n.Document().Regions)))
 	}
 	if leading {
@@ -91,13 +93,13 @@ func (n *Node) onLeading(leading bool) {
 	}
 }
 
-const catchUpEvery = 100 * time.Millisecond // until the voter has caught up for the first time
+const catchUpInterval = 100 * time.Millisecond // until the voter has caught up for the first time
 
 // runVoter starts Raft and then the voter's other duties.
 func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
-	n.catchUpTask.Start(catchUpEvery, func() time.Duration {
+	n.catchUpTask.Start(catchUpInterval, func() time.Duration {
 		if _, err := n.reads.CatchUp(n.ctx); err != nil {
-			return catchUpEvery // the region may have no leader yet
+			return catchUpInterval // the region may have no leader yet
 		}
 		n.caughtUp.Store(true)
 		return periodic.Done
@@ -170,7 +172,7 @@ func (n *Node) adoptDocument(d *federation.Document) {
 	}
 	n.workers.Go(n.peers.DisconnectRetired)
 	if !own.SameLedgers(d) {
-		n.workers.Go(func() { n.restartCopies(own) })
+		n.workers.Go(func() { n.restartMirrors(own) })
 	}
 	n.log.Info("a new version of the federation document is in force", "version", d.Version, "digest", fmt.Sprintf("%x", d.Digest()),
 		"policy_hash", d.Constitution.PolicyHash())
@@ -197,27 +199,35 @@ func (n *Node) startVoterDuties(r *region.Region) {
 }
 
 func (n *Node) startDuties(r *region.Region) error {
-	compare := voters.SealsConfig{Self: n.host.ID(), Voters: func() []peer.ID { return voters.RaftVoters(r.Configuration()) },
-		Read: n.readStale, Ask: n.asker.Seals, OnDiverged: func(d *voters.Divergence) { n.fail(d) }, OnAgreed: n.onSealAgreed, Logger: n.log}
+	compare := voters.SealsConfig{
+		Self: n.host.ID(), Voters: func() []peer.ID { return voters.RaftVoters(r.Configuration()) },
+		Read: n.readStale, Ask: n.asker.Seals, OnDiverged: func(d *voters.Divergence) { n.fail(d) }, OnAgreed: n.onSealAgreed, Logger: n.log,
+	}
 	n.seals.Store(voters.NewSeals(compare))
 	compare.Read, compare.Ask, compare.OnAgreed = voters.WithheldReader(n.readStale), n.asker.Withheld, func(int64) {}
 	n.withheld.Store(voters.NewSeals(compare))
-	sender := voters.KeySender{Host: n.host, Region: n.home.Identity.Region, Read: voters.LinearizableReader(r),
-		Keys: n.regionKeys, Configuration: r.Configuration}
-	n.voters.Store(voters.New(voters.Config{Region: r, Read: voters.LinearizableReader(r), Stale: n.readStale, Ask: n.asker.Status,
-		SendKeys: sender.SendKeys, Learn: p2p.AddressRecorder(n.host), Logger: n.log}))
-	n.startCopies()
+	sender := voters.KeySender{
+		Host: n.host, Region: n.home.Identity.Region, Read: voters.LinearizableReader(r),
+		Keys: n.regionKeys, Configuration: r.Configuration,
+	}
+	n.voters.Store(voters.New(voters.Config{
+		Region: r, Read: voters.LinearizableReader(r), Stale: n.readStale, Ask: n.asker.Status,
+		SendKeys: sender.SendKeys, Learn: p2p.AddressRecorder(n.host), Logger: n.log,
+	}))
+	n.startMirrors()
 	return n.startAttest(r)
 }
 
 // serveKeys receives the region's keys when this member becomes a voter.
 func (n *Node) serveKeys() error {
-	srv, err := voters.ServeKeys(n.host, n.access, voters.KeysConfig{Region: n.home.Identity.Region, Read: n.readStale, Entries: n.feed.Size,
+	srv, err := voters.ServeKeys(n.host, n.access, voters.KeysConfig{
+		Region: n.home.Identity.Region, Read: n.readStale, Entries: n.feed.Size,
 		Home: func() (voters.RaftHistory, error) {
 			return n.roster.History(n.home.Identity.Role == home.RoleVoter, n.home.Path(home.FolderRaft))
 		},
 		Own:   func() (voters.RegionKeys, error) { return n.home.KeysIfPresent(n.Document()) },
-		Store: func(keys voters.RegionKeys) error { return n.home.SaveRegionKeys(n.Document(), keys) }, StartAsAdded: n.becomeVoter, Logger: n.log})
+		Store: func(keys voters.RegionKeys) error { return n.home.SaveRegionKeys(n.Document(), keys) }, StartAsAdded: n.becomeVoter, Logger: n.log,
+	})
 	if err != nil {
 		return err
 	}
@@ -290,9 +300,12 @@ func (n *Node) startMember() error {
 	err := n.member.Open(ctx, member.Config{
 		Open:   func() (member.State, error) { return n.state.openMember(dir) },
 		Remove: func() error { return n.cfg.Env.RemoveStore(dir) },
-		Follow: follow.Config{Host: n.host, Region: own, Peers: n.peers.Region, Voters: n.roster.OtherVoters, OnAdvance: n.onAdvance, OnExecuted: func(*fsm.Seal) {},
-			OpenEntries: n.cfg.Memo.OpenEntries, Frames: n.cfg.Memo.Frames, Metrics: n.registry, Logger: n.log},
-		NewestCertificate: func() attest.NewCertificate { return n.certificates.Newest(own) }, RegionPrefix: n.reads.RegionPrefix})
+		Follow: follow.Config{
+			Host: n.host, Region: own, Peers: n.peers.Region, Voters: n.roster.OtherVoters, OnAdvance: n.onAdvance, OnExecuted: func(*fsm.Seal) {},
+			OpenEntries: n.cfg.Memo.OpenEntries, Frames: n.cfg.Memo.Frames, Metrics: n.registry, Logger: n.log,
+		},
+		NewestCertificate: func() attest.NewCertificate { return n.certificates.Newest(own) }, RegionPrefix: n.reads.RegionPrefix,
+	})
 	if err != nil {
 		cancel()
 		return err

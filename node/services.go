@@ -26,26 +26,38 @@ func (n *Node) startServices() (err error) {
 	name := n.home.Identity.Region
 	n.asker = &voters.Asker{Host: n.host, Region: name, OnStatus: n.onStatus}
 	n.voteCheck = &voters.VoteCheck{Others: n.roster.OtherListed, Recoveries: n.recoveries, Ask: n.asker.Status, Name: n.roster.Name, Logger: n.log}
-	n.versions = voters.Versions{Self: n.host.ID(), Region: name, Known: n.newestVersion(), Release: n.cfg.Version, State: n.state,
-		Raft: n.versionRaft, Document: n.Document, Regions: n.regionVersions, Name: n.roster.Name, Logger: n.log}
-	n.twins = &voters.Twins{Host: n.host, Access: n.access, Started: n.started, Recoveries: n.recoveries, Stop: n.failUnlessClosing, Logger: n.log,
-		Led: func() bool { return n.RaftStatus().Leader != "" }}
-	srv, err := voters.ServeStatus(n.host, n.access, voters.StatusConfig{Version: n.cfg.Version, StateVersion: n.versions.Known, Region: name, Raft: n.RaftStatus, Read: n.readStale, Wall: n.cfg.Env.Wall,
+	n.versions = voters.Versions{
+		Self: n.host.ID(), Region: name, Known: n.newestVersion(), Release: n.cfg.Version, State: n.state,
+		Raft: n.versionRaft, Document: n.Document, Regions: n.regionVersions, Name: n.roster.Name, Logger: n.log,
+	}
+	n.twins = &voters.Twins{
+		Host: n.host, Access: n.access, Started: n.started, Recoveries: n.recoveries, Stop: n.failUnlessClosing, Logger: n.log,
+		Led: func() bool { return n.RaftStatus().Leader != "" },
+	}
+	srv, err := voters.ServeStatus(n.host, n.access, voters.StatusConfig{
+		Version: n.cfg.Version, StateVersion: n.versions.Known, Region: name, Raft: n.RaftStatus, Read: n.readStale, Wall: n.cfg.Env.Wall,
 		Recoveries: n.recoveries, Acknowledged: n.acknowledged, Twins: n.twins, Commits: n.history.Commits,
-		Addresses: func(p peer.ID) []string { return n.peers.Peer(p).Addresses }})
+		Addresses: func(p peer.ID) []string { return n.peers.Peer(p).Addresses },
+	})
 	if err != nil {
 		return err
 	}
 	n.closers.Add(srv.Close)
 	n.closers.Add(read.Serve(n.host, n.access, n.readRaft).Close)
-	n.closers.Add(follow.Serve(follow.ServerConfig{Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
-		Copy: n.copySource, Metrics: n.registry, Logger: n.log}).Close)
-	n.queue = submit.New(submit.Config{Host: n.host, Access: n.access, Region: n.proposer, Voters: n.roster.OtherVoters, Recorded: n.firstReceipt,
+	n.closers.Add(follow.Serve(follow.ServerConfig{
+		Host: n.host, Access: n.access, Region: name, Source: follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age},
+		Mirror: n.mirrorSource, Metrics: n.registry, Logger: n.log,
+	}).Close)
+	n.queue = submit.New(submit.Config{
+		Host: n.host, Access: n.access, Region: n.proposer, Voters: n.roster.OtherVoters, Recorded: n.firstReceipt,
 		Committed: n.metrics.Committed, Overloaded: n.metrics.Overloaded, Appended: n.onAppended, Traces: n.traces, Permit: n.permit(),
-		Pace: n.pace})
+		Pace: n.pace,
+	})
 	n.closers.Add(n.queue.Close)
-	n.reads = &read.Reader{Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.roster.OtherVoters,
-		NearestVoter: n.nearestVoter, CanCatchUp: n.roster.CanCatchUp, Expect: n.member.Expect, OnDiffers: n.member.Rebuild}
+	n.reads = &read.Reader{
+		Host: n.host, State: n.state, Feed: n.feed, Raft: n.readRaft, Leader: n.queue.RaftLeader, Voters: n.roster.OtherVoters,
+		NearestVoter: n.nearestVoter, CanCatchUp: n.roster.CanCatchUp, Expect: n.member.Expect, OnDiffers: n.member.Rebuild,
+	}
 	n.closers.Add(n.certificates.Serve(n.host, n.access, n.Document).Close)
 	if err := n.serveKeys(); err != nil {
 		return err
@@ -85,7 +97,7 @@ func (n *Node) closeReplica() error {
 		mu.Lock()
 		mu.Unlock() //nolint:staticcheck,gocritic // only waits
 	}
-	return errors.Join(closeIfSet(&n.attest), closeIfSet(&n.copies), closeIfSet(&n.voters), closeIfSet(&n.seals), closeIfSet(&n.withheld),
+	return errors.Join(closeIfSet(&n.attest), closeIfSet(&n.mirrors), closeIfSet(&n.voters), closeIfSet(&n.seals), closeIfSet(&n.withheld),
 		n.stopFollowing(), closeIfSet(&n.region))
 }
 

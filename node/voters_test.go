@@ -35,7 +35,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	}
 	// The same files as after becomeVoter: region.StartAsAdded writes the file first, and then creates the folder.
 	for _, step := range []func() error{
-		func() error { return os.Remove(filepath.Join(dir, home.FileFounding)) },
+		func() error { return os.Remove(filepath.Join(dir, home.FileBootstrap)) },
 		func() error { return os.Remove(filepath.Join(dir, home.FileNodeKey)) },
 		func() error { return testfed.Key("added").Save(filepath.Join(dir, home.FileNodeKey)) },
 		func() error { return os.WriteFile(filepath.Join(dir, home.FileNode), identity, 0o600) },
@@ -103,8 +103,10 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 		var proofs [][]byte
 		for j := range batch {
 			id := fmt.Sprintf("agent-%d-%d", i, j)
-			proofs = append(proofs, operator.Sign("agent.register", map[string]any{"region": "a", "agent_id": id, "agent_type": "PAT", "owner": "x",
-				"public_key": federation.Key(testfed.Key(id).Public()).String()}, "").Canonical())
+			proofs = append(proofs, operator.Sign("agent.register", map[string]any{
+				"region": "a", "agent_id": id, "agent_type": "PAT", "owner": "x",
+				"public_key": federation.Key(testfed.Key(id).Public()).String(),
+			}, "").Canonical())
 		}
 		if !check.Within(check.Patience, func() bool { // an election may be under way
 			_, err := nodes[0].Submit(t.Context(), proofs)
@@ -137,8 +139,10 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 func memberHome(t *testing.T, fed *testfed.Federation) string {
 	t.Helper()
 	dir, key := t.TempDir(), testfed.Key("member")
-	inv, err1 := p2p.SignInvitation(p2p.Invitation{Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
-		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, fed.Operators["a"])
+	inv, err1 := p2p.SignInvitation(p2p.Invitation{
+		Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
+		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
+	}, fed.Operators["a"])
 	identity, err2 := json.Marshal(home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember})
 	err := errors.Join(err1, err2, key.Save(filepath.Join(dir, home.FileNodeKey)))
 	for name, text := range map[string][]byte{home.FileNode: identity, home.FileDocument: fed.Document.Canonical(), home.FileInvitation: inv.Canonical()} {

@@ -324,7 +324,7 @@ func (a *Access) inDocument(p peer.ID) []string {
 }
 
 const (
-	refusalLogEvery    = time.Minute
+	refusalLogInterval = time.Minute
 	refusalLogPeersMax = 1024 // in each minute
 )
 
@@ -338,7 +338,7 @@ type refusalLog struct {
 func (r *refusalLog) shouldLog(p peer.ID, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now.Sub(r.since) >= refusalLogEvery {
+	if now.Sub(r.since) >= refusalLogInterval {
 		r.logged, r.since = make(map[peer.ID]bool), now
 	}
 	if r.logged[p] || len(r.logged) >= refusalLogPeersMax {

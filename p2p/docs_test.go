@@ -60,7 +60,7 @@ func limitsTable() string {
 		{"concurrent requests of one protocol, from one peer", fmt.Sprintf("%d, %d", stream.ConcurrentMax, stream.PerPeerMax)},
 		{"share of these that each role leaves free for each higher role", fmt.Sprintf("1/%d", reservedShare)},
 		{"time to read a request, to handle it, to write the response, each", stream.Timeout},
-		{"time until an open stream ends after its peer lost access", stream.RecheckEvery},
+		{"time until an open stream ends after its peer lost access", stream.RecheckInterval},
 		{"strangers whose streams may wait for their admission", awaitedMax},
 		{"`join` requests from one peer", fmt.Sprintf("%g a second, %d at once", join.PerPeerPerSecond, join.PerPeerBurst)},
 		{"`join` requests from all strangers together, except those with a valid invitation", fmt.Sprintf("%g a second, %d at once", join.StrangerPerSec, join.StrangerBurst)},

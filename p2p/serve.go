@@ -35,8 +35,8 @@ type Limits struct {
 	PerPeerBurst     int           // burst for PerPeerPerSecond; 10
 	StrangerPerSec   float64       // rate of new streams from all strangers together; 4
 	StrangerBurst    int           // burst for StrangerPerSec; 16
-	RecheckEvery     time.Duration // interval between checks whether open streams are still allowed; 5 s
-	AdmitWithin      time.Duration // how long the stream of a stranger waits for its admission; 0: it is refused at once
+	RecheckInterval  time.Duration // interval between checks whether open streams are still allowed; 5 s
+	AdmitTimeout     time.Duration // how long the stream of a stranger waits for its admission; 0: it is refused at once
 }
 
 func (l Limits) withDefaults() Limits {
@@ -48,7 +48,7 @@ func (l Limits) withDefaults() Limits {
 	l.PerPeerBurst = cmp.Or(l.PerPeerBurst, 10)
 	l.StrangerPerSec = cmp.Or(l.StrangerPerSec, 4)
 	l.StrangerBurst = cmp.Or(l.StrangerBurst, 16)
-	l.RecheckEvery = cmp.Or(l.RecheckEvery, 5*time.Second)
+	l.RecheckInterval = cmp.Or(l.RecheckInterval, 5*time.Second)
 	return l
 }
 
@@ -98,10 +98,12 @@ func ServeStream(h host.Host, a *Access, proto protocol.ID, lim Limits, handle f
 func newServer(h host.Host, a *Access, proto protocol.ID, lim Limits) *Server {
 	lim = lim.withDefaults()
 	ctx, cancel := context.WithCancel(context.Background())
-	return &Server{host: h, access: a, proto: proto, limits: lim, logger: a.cfg.Logger.With("protocol", proto), ctx: ctx, cancel: cancel,
+	return &Server{
+		host: h, access: a, proto: proto, limits: lim, logger: a.cfg.Logger.With("protocol", proto), ctx: ctx, cancel: cancel,
 		streams: make(map[network.Stream]context.CancelFunc), perPeer: make(map[peer.ID]int), perRegion: make(map[string]int), rates: make(map[peer.ID]*rate.Limiter),
 		clientsAt: make(map[string]int),
-		strangers: rate.NewLimiter(rate.Limit(lim.StrangerPerSec), lim.StrangerBurst)}
+		strangers: rate.NewLimiter(rate.Limit(lim.StrangerPerSec), lim.StrangerBurst),
+	}
 }
 
 // Stats returns the counts since the start.
@@ -158,7 +160,7 @@ func (srv *Server) serve(s network.Stream, handle func(context.Context, peer.ID,
 // enter checks access and limits. If one fails, it resets the stream and returns ok = false.
 func (srv *Server) enter(s network.Stream) (ctx context.Context, done func(), ok bool) {
 	from := s.Conn().RemotePeer()
-	if srv.limits.AdmitWithin > 0 && srv.access.Role(from) <= Client { // with open registration, every stranger is a client
+	if srv.limits.AdmitTimeout > 0 && srv.access.Role(from) <= Client { // with open registration, every stranger is a client
 		srv.awaitAdmission(from)
 	}
 	if err := srv.access.Allow(from, srv.proto); err != nil {
@@ -196,7 +198,7 @@ func (srv *Server) awaitAdmission(from peer.ID) {
 	srv.wg.Add(1)
 	srv.mu.Unlock()
 	defer srv.wg.Done()
-	ctx, cancel := context.WithTimeout(srv.ctx, srv.limits.AdmitWithin)
+	ctx, cancel := context.WithTimeout(srv.ctx, srv.limits.AdmitTimeout)
 	defer cancel()
 	srv.access.awaitAdmission(ctx, from)
 }
@@ -242,8 +244,8 @@ func (srv *Server) admit(from peer.ID, s network.Stream) (ctx context.Context, d
 		srv.clientsAt[address]++
 	}
 	srv.wg.Add(1)
-	srv.rechecks.Start(srv.limits.RecheckEvery, srv.recheck) // only the first call has an effect
-	srv.rechecks.RunWithin(srv.limits.RecheckEvery)
+	srv.rechecks.Start(srv.limits.RecheckInterval, srv.recheck) // only the first call has an effect
+	srv.rechecks.RunWithin(srv.limits.RecheckInterval)
 	return context.WithValue(ctx, addressKey{}, address), func() {
 		cancel()
 		// A stranger that has shown an invitation gives its token back. Otherwise the members of a large region
@@ -335,13 +337,14 @@ func (srv *Server) recheck() time.Duration {
 	if idle {
 		return time.Hour // or until the next stream
 	}
-	return srv.limits.RecheckEvery
+	return srv.limits.RecheckInterval
 }
 
 // Serve serves a protocol with one request and one response for each stream. If the handler returns a [*Fault], the caller receives it.
 // The details of other errors stay on this node.
 func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim Limits,
-	handle func(ctx context.Context, from peer.ID, request *Request) (*Response, error)) *Server {
+	handle func(ctx context.Context, from peer.ID, request *Request) (*Response, error),
+) *Server {
 	srv := newServer(h, a, proto, lim)
 	call := func(ctx context.Context, from peer.ID, s network.Stream) error {
 		return serveCall(ctx, srv, from, s, handle)
@@ -351,7 +354,8 @@ func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim
 }
 
 func serveCall[Request, Response any](ctx context.Context, srv *Server, from peer.ID, s network.Stream,
-	handle func(context.Context, peer.ID, *Request) (*Response, error)) error {
+	handle func(context.Context, peer.ID, *Request) (*Response, error),
+) error {
 	lim := srv.limits
 	reserved := 0
 	defer func() { s.Scope().ReleaseMemory(reserved) }()

@@ -361,7 +361,7 @@ func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t, "member", onTCP)
-			srv := p.serve(t, Limits{AdmitWithin: c.within}, sameAgain)
+			srv := p.serve(t, Limits{AdmitTimeout: c.within}, sameAgain)
 			done := make(chan error, 1)
 			go func() {
 				_, err := p.call(t, "proof")
@@ -389,7 +389,7 @@ func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
 func TestAClientsStreamWaitsForItsAdmission(t *testing.T) {
 	p := newPair(t, "member", onTCP)
 	access := newAccessWith(t, AccessConfig{Region: "a", Client: func(peer.ID) bool { return true }}, p.fed.Document)
-	closing(t, Serve(p.server, access, ProtocolGossip, Limits{AdmitWithin: time.Hour}, sameAgain))
+	closing(t, Serve(p.server, access, ProtocolGossip, Limits{AdmitTimeout: time.Hour}, sameAgain))
 	done := make(chan error, 1)
 	go func() {
 		done <- Call(t.Context(), p.client, p.server.ID(), ProtocolGossip, &echo{"heartbeat"}, &echo{})
@@ -433,7 +433,7 @@ func TestStreamEndsWithTheRightToIt(t *testing.T) {
 		return RaftPeers{}, false
 	}}, fed.Document)
 	inside, ended := make(chan struct{}), make(chan error, 1)
-	srv := ServeStream(server, access, ProtocolRaft, Limits{RecheckEvery: 50 * time.Millisecond}, func(ctx context.Context, _ peer.ID, s network.Stream) error {
+	srv := ServeStream(server, access, ProtocolRaft, Limits{RecheckInterval: 50 * time.Millisecond}, func(ctx context.Context, _ peer.ID, s network.Stream) error {
 		close(inside)
 		_, err := io.Copy(io.Discard, s)
 		ended <- err

@@ -29,7 +29,7 @@ type Auditor struct {
 	sessions      *sessions
 	bounds        *bounds
 	progress      *progress
-	valid, bad    *promise
+	valid, bad    *invariantBase
 	equality      *equality
 	conservation  *conservation
 	ofTree        []Invariant // at the root of a tree
@@ -60,20 +60,22 @@ type observer func(n *Node, res *fsm.Result, l *attest.NewCertificate)
 
 func newAuditor(w *World) *Auditor {
 	a := &Auditor{world: w, began: time.Now(), alarms: map[attest.AlarmKind]map[string]int{}, raised: map[accusation]firstAlarm{}, sizes: map[string]int64{}}
-	named := func(name string) promise { return promise{name: name, auditor: a} }
-	a.survival = &survival{promise: named(InvariantSurvival), proofs: map[string][]acknowledged{}, entries: map[[32]byte][]byte{}}
-	a.states = &states{promise: named(InvariantStates), sealed: map[string]map[int64][]byte{}}
-	a.contradiction = &contradiction{promise: named(InvariantContradiction), certified: map[string]map[int64]certified{}, doubled: map[string]int{},
-		verified: map[string]*checkpoint.Checkpoint{}}
-	a.reexecution = &reexecution{promise: named(InvariantReexecution), replicas: map[string]*fsm.Machine{}}
+	named := func(name string) invariantBase { return invariantBase{name: name, auditor: a} }
+	a.survival = &survival{invariantBase: named(InvariantSurvival), proofs: map[string][]acknowledged{}, entries: map[[32]byte][]byte{}}
+	a.states = &states{invariantBase: named(InvariantStates), sealed: map[string]map[int64][]byte{}}
+	a.contradiction = &contradiction{
+		invariantBase: named(InvariantContradiction), certified: map[string]map[int64]certified{}, doubled: map[string]int{},
+		verified: map[string]*checkpoint.Checkpoint{},
+	}
+	a.reexecution = &reexecution{invariantBase: named(InvariantReexecution), replicas: map[string]*fsm.Machine{}}
 	a.bundles = &bundles{named(InvariantBundles)}
-	a.sessions = &sessions{promise: named(InvariantSessions), of: map[string]*sessionHistory{}}
-	a.bounds = &bounds{promise: named(InvariantBounds), liveHeap: liveHeap}
+	a.sessions = &sessions{invariantBase: named(InvariantSessions), of: map[string]*sessionHistory{}}
+	a.bounds = &bounds{invariantBase: named(InvariantBounds), liveHeap: liveHeap}
 	a.bounds.measure = a.bounds.measureWorld
 	a.progress = &progress{named(InvariantProgress)}
-	a.valid, a.bad = &promise{name: InvariantValid, auditor: a}, &promise{name: InvariantBad, auditor: a}
-	a.equality = &equality{promise: named(InvariantGini), epochs: settledEpochs}
-	a.conservation = &conservation{promise: named(InvariantCredits), holdings: readHoldings}
+	a.valid, a.bad = &invariantBase{name: InvariantValid, auditor: a}, &invariantBase{name: InvariantBad, auditor: a}
+	a.equality = &equality{invariantBase: named(InvariantGini), epochs: settledEpochs}
+	a.conservation = &conservation{invariantBase: named(InvariantCredits), holdings: readHoldings}
 	return a
 }
 

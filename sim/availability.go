@@ -14,10 +14,10 @@ func (r *run) availability() *report.Availability {
 	}
 	a := &report.Availability{Seconds: r.plan.Work.Duration.Seconds(), Due: r.plan.proofs()}
 	var regions [][]report.Request
-	for _, c := range r.work.crewsOf(true) { // a liar promises nothing
+	for _, c := range r.work.agentGroupsOf(true) { // a liar promises nothing
 		a.Due -= c.tally.due
 	}
-	for _, c := range r.work.crewsOf(false) {
+	for _, c := range r.work.agentGroupsOf(false) {
 		a.Due -= c.tally.dueBad
 		var requests []report.Request
 		for _, x := range c.tally.served {
@@ -55,7 +55,7 @@ func (f *Fault) interruptsVoters(w *World) bool {
 		return false
 	}
 
-	isHonestVoter := func(n *Node) bool { return n.Votes && !w.lies(n.Region) }
+	isHonestVoter := func(n *Node) bool { return n.Votes && !w.isByzantine(n.Region) }
 	hitsWholeRegions := f.cfg.Target == ""
 	return hitsWholeRegions || slices.ContainsFunc(f.victims, isHonestVoter)
 }

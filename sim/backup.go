@@ -64,6 +64,6 @@ func (n *Node) restore(b *backup) error {
 		return fmt.Errorf("sim: restore %s: it is running", n.Name())
 	}
 	n.disk.log, n.disk.states = b.log, b.states
-	clear(n.disk.copies) // the node copies the ledgers of other regions again
+	clear(n.disk.mirrors) // the node copies the ledgers of other regions again
 	return errors.Join(os.RemoveAll(n.dir), os.CopyFS(n.dir, os.DirFS(b.files)))
 }

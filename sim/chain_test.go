@@ -19,7 +19,7 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 	const micro = time.Microsecond
 	states := []session.State{session.Init, session.Computing, session.Validated, session.Computing, session.Validated, session.Terminated}
 	bubble(t, func(c *Config) { c.Regions, c.Voters, c.Members, c.Change = 1, 3, 0, governed }, func(t *testing.T, w *World) {
-		c := newCrew(w, "a", 0, 1)
+		c := newAgentGroup(w, "a", 0, 1)
 		if err := c.prepare(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -27,7 +27,7 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 		for committed := range states {
 			for _, after := range []time.Duration{500 * micro, 1500 * micro, 2500 * micro, 3500 * micro} {
 				for _, forwarded := range []bool{false, true} {
-					s := &agentSession{crew: c, agent: c.agents[0], id: fmt.Sprint(committed, "-", after.Microseconds(), "-", forwarded), steps: states}
+					s := &agentSession{agentGroup: c, agent: c.agents[0], id: fmt.Sprint(committed, "-", after.Microseconds(), "-", forwarded), steps: states}
 					s.sign(len(states))
 					signed := slices.Clone(s.chain.Pending())
 					w.killLeaderUnder(t, s, committed, after, forwarded)

@@ -46,8 +46,10 @@ type sharedSessions struct {
 
 // startClients starts clients that compete for sessions of a region until ctx ends. The duration is the expected time until then.
 func (w *World) startClients(ctx context.Context, region string, duration time.Duration, rng *rand.Rand) (wait func()) {
-	c := &sharedSessions{world: w, region: region, busy: time.Duration(min(1, float64(clientTimeMax)/float64(duration)) * float64(clientCycle)),
-		pause: min(clientPause, duration/clientStepsMin)}
+	c := &sharedSessions{
+		world: w, region: region, busy: time.Duration(min(1, float64(clientTimeMax)/float64(duration)) * float64(clientCycle)),
+		pause: min(clientPause, duration/clientStepsMin),
+	}
 	for i := range c.sessions {
 		c.replace(i)
 	}
@@ -227,7 +229,7 @@ func (c *sessionClient) step(ctx context.Context, n *Node, slot int, id string, 
 		if won {
 			c.known[id] = s.To
 			c.stepped(slot, id)
-			if n.liar.Load() == nil {
+			if n.byzantine.Load() == nil {
 				c.world.Auditor.acknowledged(acknowledged{c.region, r.Index, r.Digest})
 			}
 		}

@@ -40,8 +40,8 @@ type Config struct {
 	// Laptops is the number of laptops that have joined the first region. They work before the workload of a [Plan].
 	Laptops int
 
-	// StartWithin spreads the start of the members over this time. Default: they all start at the same instant.
-	StartWithin time.Duration
+	// StartWindow spreads the start of the members over this time. Default: they all start at the same instant.
+	StartWindow time.Duration
 
 	// Seed determines the federation's keys, and with them which nodes connect to each other.
 	Seed uint64
@@ -102,8 +102,8 @@ func (c Config) validate() error {
 		return fmt.Errorf("sim: Regions is %d, want 1 to %d", c.Regions, RegionsMax)
 	case c.Voters < 1 || c.Voters > VotersMax || c.Voters%2 == 0:
 		return fmt.Errorf("a region is founded with 1, 3 or 5 voters, not %d", c.Voters)
-	case c.StartWithin < 0 || c.StartWithin > time.Hour:
-		return fmt.Errorf("sim: StartWithin is %v, want 0 to 1h", c.StartWithin)
+	case c.StartWindow < 0 || c.StartWindow > time.Hour:
+		return fmt.Errorf("sim: StartWithin is %v, want 0 to 1h", c.StartWindow)
 	case c.Laptops < 0 || c.Laptops > laptopsMax:
 		return fmt.Errorf("sim: Laptops is %d, want 0 to %d", c.Laptops, laptopsMax)
 	case c.Members < 0 || c.Members > MembersMax:
@@ -136,7 +136,7 @@ func (c Config) startsAfter(n *Node) time.Duration {
 
 	const waves = 8
 	wave := 1 + n.Index%waves
-	return c.StartWithin * time.Duration(wave) / waves
+	return c.StartWindow * time.Duration(wave) / waves
 }
 
 // nodes returns the total number of nodes.

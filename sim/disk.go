@@ -22,13 +22,13 @@ type disk struct {
 	log *raft.InmemStore
 
 	mu       sync.Mutex
-	states   map[string]*store.Memory // durable and immutable, by identity
-	copies   map[string]copyPosition  // durable copies of other regions' ledgers, by directory
-	received int                      // number of states received as files
+	states   map[string]*store.Memory  // durable and immutable, by identity
+	mirrors  map[string]mirrorPosition // durable copies of other regions' ledgers, by directory
+	received int                       // number of states received as files
 }
 
 func newDisk() *disk {
-	return &disk{log: raft.NewInmemStore(), states: make(map[string]*store.Memory), copies: make(map[string]copyPosition)}
+	return &disk{log: raft.NewInmemStore(), states: make(map[string]*store.Memory), mirrors: make(map[string]mirrorPosition)}
 }
 
 // mount gives one start of a node access to its disk, until the node crashes.
@@ -99,7 +99,7 @@ func (m *mount) remove(dir string) error {
 	}
 	m.disk.mu.Lock()
 	delete(m.disk.states, id)
-	delete(m.disk.copies, dir)
+	delete(m.disk.mirrors, dir)
 	m.disk.mu.Unlock()
 	return os.RemoveAll(dir)
 }
@@ -146,7 +146,7 @@ func (l *raftLog) StoreLogs(logs []*raft.Log) error {
 	if err := l.mount.check(); err != nil {
 		return err
 	}
-	if liar := l.node.liar.Load(); liar != nil {
+	if liar := l.node.byzantine.Load(); liar != nil {
 		if err := liar.changeTimes(logs); err != nil {
 			return err
 		}
@@ -161,7 +161,7 @@ func (l *raftLog) StoreLogs(logs []*raft.Log) error {
 }
 
 // WritesFirst implements [region.WritesFirst]: a liar changes its entries when it writes them, so they must not be sent earlier.
-func (l *raftLog) WritesFirst() bool { return l.node.liar.Load() != nil }
+func (l *raftLog) WritesFirst() bool { return l.node.byzantine.Load() != nil }
 
 func (l *raftLog) DeleteRange(first, last uint64) error {
 	if err := l.mount.check(); err != nil {

@@ -142,14 +142,16 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	var ofVoter *listening
 	for _, region := range []string{"a", "b"} {
 		keys := map[string]*pci.PrivateKey{home.FileNodeKey: fed.Nodes[region][0], home.FileLogKey: fed.LogKeys[region], home.FileCosignKey: fed.Cosign[region]}
-		g := start(region, region+"-1", home.RoleVoter, keys, map[string][]byte{home.FileFounding: nil})
+		g := start(region, region+"-1", home.RoleVoter, keys, map[string][]byte{home.FileBootstrap: nil})
 		if region == "a" {
 			ofVoter = g
 		}
 	}
 	key := testfed.Key("member")
-	inv, err := p2p.SignInvitation(p2p.Invitation{Federation: fed.Document.Name, Region: "a", Node: key.Public(),
-		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, fed.Operators["a"])
+	inv, err := p2p.SignInvitation(p2p.Invitation{
+		Federation: fed.Document.Name, Region: "a", Node: key.Public(),
+		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
+	}, fed.Operators["a"])
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -79,12 +79,12 @@ func (f *Fault) regionCount(all int) int {
 	return max(1, f.cfg.Regions)
 }
 
-// isLie reports whether the fault makes regions lie.
-func (f *Fault) isLie() bool { return kinds()[f.Name()].did != "" }
+// isByzantine reports whether the fault makes regions lie.
+func (f *Fault) isByzantine() bool { return kinds()[f.Name()].did != "" }
 
 // toleratedBy reports whether a federation keeps its quorum of regions, and each region its majority, under the fault.
 func (f *Fault) toleratedBy(cfg Config) bool {
-	if f.isLie() {
+	if f.isByzantine() {
 		liars := max(len(f.cfg.Named), f.regionCount(cfg.Regions))
 		return cfg.Regions-liars >= federation.Quorum(cfg.Regions)
 	}
@@ -129,7 +129,7 @@ func (f *Fault) chooseRegions(w *World) []string {
 		return f.regions
 	}
 
-	honest := slices.DeleteFunc(slices.Clone(w.names), w.lies)
+	honest := slices.DeleteFunc(slices.Clone(w.names), w.isByzantine)
 	for _, i := range f.random.Perm(len(honest))[:min(f.regionCount(len(w.names)), len(honest))] {
 		f.regions = append(f.regions, honest[i])
 	}

@@ -35,7 +35,7 @@ func collude(f *Fault, w *World) error {
 	for i, r := range w.names {
 		switch {
 		case colludes(w.regions[r][0]):
-			w.Liar(r)
+			w.MakeByzantine(r)
 		case len(c.left) < n-q:
 			c.left[w.names[i]] = true
 		default:

@@ -32,11 +32,11 @@ func regionFaults() map[string]kind {
 }
 
 // lie makes regions lie. The auditor never trusts them again, even after the fault has ended.
-func lie(tell func(f *Fault, w *World, liars []*Liar) error) func(*Fault, *World) error {
+func lie(tell func(f *Fault, w *World, liars []*ByzantineRegion) error) func(*Fault, *World) error {
 	return func(f *Fault, w *World) error {
-		var liars []*Liar
+		var liars []*ByzantineRegion
 		for _, r := range f.chooseRegions(w) {
-			liars = append(liars, w.Liar(r))
+			liars = append(liars, w.MakeByzantine(r))
 		}
 		f.end = func() error {
 			for _, x := range liars {
@@ -56,8 +56,8 @@ func lie(tell func(f *Fault, w *World, liars []*Liar) error) func(*Fault, *World
 }
 
 // lieEach is [lie] for regions that lie independently of each other.
-func lieEach(tell func(w *World, x *Liar) error) func(*Fault, *World) error {
-	return lie(func(_ *Fault, w *World, liars []*Liar) (err error) {
+func lieEach(tell func(w *World, x *ByzantineRegion) error) func(*Fault, *World) error {
+	return lie(func(_ *Fault, w *World, liars []*ByzantineRegion) (err error) {
 		for _, x := range liars {
 			err = errors.Join(err, tell(w, x))
 		}
@@ -93,10 +93,10 @@ func (w *World) lastSeal(region string) (seal *fsm.Seal, err error) {
 
 // tellEveryone sends messages to every region that does not lie. It returns at once, so that the workload goes on
 // during the lie. The end of the fault waits for the messages.
-func (l *Liar) tellEveryone(messages ...[]byte) {
+func (l *ByzantineRegion) tellEveryone(messages ...[]byte) {
 	from := l.speaker()
 	for _, region := range l.world.names {
-		if l.world.lies(region) {
+		if l.world.isByzantine(region) {
 			continue
 		}
 
@@ -111,7 +111,7 @@ func (l *Liar) tellEveryone(messages ...[]byte) {
 }
 
 // equivocate signs another checkpoint of the same size as the last one.
-func equivocate(w *World, x *Liar) error {
+func equivocate(w *World, x *ByzantineRegion) error {
 	seal, err := w.lastSeal(x.Region)
 	if err != nil {
 		return err
@@ -126,9 +126,9 @@ func equivocate(w *World, x *Liar) error {
 }
 
 // rewrite founds a region again with its old keys.
-func rewrite(w *World, x *Liar) error {
+func rewrite(w *World, x *ByzantineRegion) error {
 	for _, n := range w.Nodes(x.Region) {
-		if err := errors.Join(n.Stop(), n.wipe(), n.found()); err != nil {
+		if err := errors.Join(n.Stop(), n.wipe(), n.bootstrap()); err != nil {
 			return err
 		}
 	}
@@ -147,7 +147,7 @@ func rewrite(w *World, x *Liar) error {
 }
 
 // badEntry makes a region present a refused entry as accepted.
-func badEntry(w *World, x *Liar) error {
+func badEntry(w *World, x *ByzantineRegion) error {
 	if err := x.Replace(fmt.Sprintf(`"code":%d`, pci.RejectIhsanBelowMin), `"code":0`); err != nil {
 		return err
 	}
@@ -162,13 +162,13 @@ func badEntry(w *World, x *Liar) error {
 	return err
 }
 
-func silence(_ *World, x *Liar) error {
+func silence(_ *World, x *ByzantineRegion) error {
 	x.silent.Store(true)
 	return nil
 }
 
 // voteAll makes the first region sign an invented checkpoint, and all of them cosign it.
-func voteAll(_ *Fault, w *World, liars []*Liar) error {
+func voteAll(_ *Fault, w *World, liars []*ByzantineRegion) error {
 	first := liars[0]
 	seal, err := w.lastSeal(first.Region)
 	if err != nil {
@@ -198,7 +198,7 @@ func voteAll(_ *Fault, w *World, liars []*Liar) error {
 }
 
 // voteLate delays the regions' attestation messages.
-func voteLate(f *Fault, w *World, _ []*Liar) error {
+func voteLate(f *Fault, w *World, _ []*ByzantineRegion) error {
 	late := f.inRegion()
 	w.impair(f.key(), func(from, to *Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
 		if late(from) && from.Region != to.Region && (proto == p2p.ProtocolAttest || proto == p2p.ProtocolGossip) {
@@ -211,7 +211,7 @@ func voteLate(f *Fault, w *World, _ []*Liar) error {
 }
 
 // replay makes a region send its old messages about every seal again.
-func replay(w *World, x *Liar) error {
+func replay(w *World, x *ByzantineRegion) error {
 	var old [][]byte
 	for _, r := range w.names {
 		for _, seal := range w.sealsOf(r) {
@@ -233,7 +233,7 @@ func replay(w *World, x *Liar) error {
 }
 
 // statementOn returns the region's checkpoint if the seal is its own, and otherwise its cosignature.
-func (l *Liar) statementOn(seal *fsm.Seal) ([]byte, error) {
+func (l *ByzantineRegion) statementOn(seal *fsm.Seal) ([]byte, error) {
 	if c := seal.Checkpoint(); c.Region() == l.Region {
 		return l.Checkpoint(c)
 	}

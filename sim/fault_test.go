@@ -85,8 +85,8 @@ func (w *World) attestedAt(t *testing.T, limit time.Duration, region string, ind
 	})
 }
 
-// copied waits until every voter of the other regions has re-executed an entry.
-func (w *World) copied(t *testing.T, limit time.Duration, region string, index int64) {
+// mirrored waits until every voter of the other regions has re-executed an entry.
+func (w *World) mirrored(t *testing.T, limit time.Duration, region string, index int64) {
 	t.Helper()
 	w.within(t, limit, fmt.Sprintf("every copy of %s to have entry %d", region, index), func() bool {
 		all := true
@@ -95,7 +95,7 @@ func (w *World) copied(t *testing.T, limit time.Duration, region string, index i
 				continue
 			}
 			size := int64(0)
-			_ = n.Running().ReadCopy(region, func(v *fsm.View) (err error) { size, err = v.Ledger().Size(); return err })
+			_ = n.Running().ReadMirror(region, func(v *fsm.View) (err error) { size, err = v.Ledger().Size(); return err })
 			all = all && size > index
 		}
 		return all
@@ -170,7 +170,7 @@ func TestARegionCutOff(t *testing.T) {
 		w.cutOff(false, "a")
 		t.Logf("attested %v after the cut healed", w.attested(t, 90*time.Second, "a", last))
 		w.attestedAt(t, 30*time.Second, "a", last)
-		w.copied(t, 30*time.Second, "a", last)
+		w.mirrored(t, 30*time.Second, "a", last)
 		w.within(t, 30*time.Second, "the region to hear others", func() bool { return w.local("a") == 0 })
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
 	})
@@ -256,7 +256,7 @@ func TestARegionDownForLong(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		w.copied(t, time.Minute, "a", last)
+		w.mirrored(t, time.Minute, "a", last)
 		w.attested(t, time.Minute, "d", w.submit(t, "d", 1))
 		if err := w.Auditor.Audit(); err != nil {
 			t.Fatal(err)

@@ -44,7 +44,7 @@ func (h *faultyHost) SetStreamHandler(proto protocol.ID, handle network.StreamHa
 
 // silent reports whether the region suppresses its attestation messages, and counts one.
 func (h *faultyHost) silent() bool {
-	l := h.node.liar.Load()
+	l := h.node.byzantine.Load()
 	if l == nil || !l.silent.Load() {
 		return false
 	}
@@ -98,7 +98,7 @@ type gossipStream struct {
 }
 
 func (s *gossipStream) Write(b []byte) (int, error) {
-	if l := s.node.liar.Load(); l != nil && l.silent.Load() {
+	if l := s.node.byzantine.Load(); l != nil && l.silent.Load() {
 		return s.filter(b, &l.lies, func(*pb.Message) bool { return true })
 	}
 	if a := s.node.attacker.Load(); a != nil && a.drops != nil {
@@ -152,7 +152,7 @@ type entriesStream struct {
 }
 
 func (s *entriesStream) Write(b []byte) (int, error) {
-	if l := s.node.liar.Load(); l != nil {
+	if l := s.node.byzantine.Load(); l != nil {
 		b = l.served(b)
 	}
 	return s.Stream.Write(b)

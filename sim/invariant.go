@@ -31,8 +31,10 @@ const (
 
 // Invariants returns the names of all invariants.
 func Invariants() []string {
-	return []string{InvariantSurvival, InvariantStates, InvariantContradiction, InvariantReexecution, InvariantBundles, InvariantSessions,
-		InvariantBounds, InvariantProgress, InvariantValid, InvariantBad, InvariantGini, InvariantCredits}
+	return []string{
+		InvariantSurvival, InvariantStates, InvariantContradiction, InvariantReexecution, InvariantBundles, InvariantSessions,
+		InvariantBounds, InvariantProgress, InvariantValid, InvariantBad, InvariantGini, InvariantCredits,
+	}
 }
 
 // Invariant is a promise that the [Auditor] checks.
@@ -44,18 +46,18 @@ type Invariant interface {
 	audit() error
 }
 
-// promise is the common part of all invariants.
-type promise struct {
+// invariantBase is the common part of all invariants.
+type invariantBase struct {
 	name    string
 	auditor *Auditor
 	checks  atomic.Int64
 }
 
-func (p *promise) Name() string { return p.name }
-func (p *promise) Checks() int  { return int(p.checks.Load()) }
-func (p *promise) audit() error { return nil }
+func (p *invariantBase) Name() string { return p.name }
+func (p *invariantBase) Checks() int  { return int(p.checks.Load()) }
+func (p *invariantBase) audit() error { return nil }
 
-func (p *promise) violated(format string, args ...any) {
+func (p *invariantBase) violated(format string, args ...any) {
 	p.auditor.violated(p.name, fmt.Errorf(format, args...))
 }
 
@@ -93,11 +95,11 @@ func (a *Auditor) eachLedger(region string, fn func(n *Node, v *fsm.View) error)
 		read := func(v *fsm.View) error { return fn(n, v) }
 		var err error
 		switch {
-		case up == nil, up.Failure() != nil, n.liar.Load() != nil:
+		case up == nil, up.Failure() != nil, n.byzantine.Load() != nil:
 		case n.Region == region:
 			err = n.read(read)
 		case n.Votes:
-			err = up.ReadCopy(region, read)
+			err = up.ReadMirror(region, read)
 		}
 		if err != nil && n.Running() == up && up.Failure() == nil { // otherwise the node stopped meanwhile
 			return fmt.Errorf("sim: audit %s at %s: %w", region, n.Name(), err)
@@ -128,7 +130,7 @@ func (a *Auditor) eachRegion(fn func(region string) error) error {
 }
 
 // progress checks that, once all faults have ended, everything committed is attested within a time limit and every node catches up.
-type progress struct{ promise }
+type progress struct{ invariantBase }
 
 // within waits until holds returns true.
 func (p *progress) within(ctx context.Context, limit time.Duration, what string, holds func() (bool, error)) error {

@@ -17,7 +17,7 @@ const (
 
 // bounds checks that memory, goroutines and network queues grow only with the ledgers.
 type bounds struct {
-	promise
+	invariantBase
 	baseline *size
 	measure  func() size  // nil if the auditor of another world measures the process
 	liveHeap func() int64 // bytes that survived the last garbage collection

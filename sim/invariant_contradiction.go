@@ -17,7 +17,7 @@ import (
 // contradiction checks that no two certificates of a region contradict each other. If they have the same size, their checkpoints
 // must be equal. Otherwise the shorter one must cover a prefix of the ledger under the longer one.
 type contradiction struct {
-	promise
+	invariantBase
 	mu        sync.Mutex                        // guards the fields below
 	certified map[string]map[int64]certified    // by region and size
 	newestAt  time.Duration                     // when a node first learned of the newest one

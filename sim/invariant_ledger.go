@@ -13,7 +13,7 @@ import (
 
 // survival checks that every acknowledged proof stays at its position in the region's ledger, also in copies.
 type survival struct {
-	promise
+	invariantBase
 	proofs  map[string][]acknowledged // by region; protected by the auditor's mutex
 	entries map[[32]byte][]byte       // that audit has found, by the digest of the proof
 }
@@ -117,13 +117,13 @@ func (w *World) currentLeader(region string) *Node {
 // states checks that all nodes that hold a region's ledger compute the same state at each seal. Voters report every seal; members
 // and copies in other regions are compared in audits.
 type states struct {
-	promise
+	invariantBase
 	sealed map[string]map[int64][]byte // checkpoint by region and seal number; protected by the auditor's mutex
 }
 
 // seal compares a node's seal with that of the first node.
 func (s *states) seal(n *Node, region string, seal *fsm.Seal) {
-	if n.liar.Load() != nil {
+	if n.byzantine.Load() != nil {
 		return
 	}
 	body, first := seal.Body(), false
@@ -142,7 +142,7 @@ func (s *states) seal(n *Node, region string, seal *fsm.Seal) {
 // audit compares the newest seal in every ledger.
 func (s *states) audit() error {
 	return s.auditor.eachRegion(func(region string) error {
-		if s.auditor.world.lies(region) {
+		if s.auditor.world.isByzantine(region) {
 			return nil
 		}
 		return s.auditor.eachLedger(region, func(n *Node, v *fsm.View) error {
@@ -158,5 +158,5 @@ func (s *states) audit() error {
 	})
 }
 
-// lies reports whether a region lies or has ever lied.
-func (w *World) lies(region string) bool { return w.regions[region][0].liar.Load() != nil }
+// isByzantine reports whether a region lies or has ever lied.
+func (w *World) isByzantine(region string) bool { return w.regions[region][0].byzantine.Load() != nil }

@@ -12,7 +12,7 @@ import (
 // equality checks that the Gini coefficient of declared value is within its limit after each epoch of a market. It also checks
 // that the coefficient in a replica's memory matches the records.
 type equality struct {
-	promise
+	invariantBase
 	epochs func(*fsm.View) ([]outcome.Epoch, error)
 }
 
@@ -76,7 +76,7 @@ func readHoldings(v *fsm.View) (holdings, error) {
 // eachMarket calls fn with every ledger of a region with a market that an honest node holds.
 func (a *Auditor) eachMarket(fn func(n *Node, region string, v *fsm.View) error) error {
 	return a.eachRegion(func(region string) error {
-		if r, ok := a.world.Fed.Document.Region(region); !ok || r.Market == nil || a.world.lies(region) {
+		if r, ok := a.world.Fed.Document.Region(region); !ok || r.Market == nil || a.world.isByzantine(region) {
 			return nil
 		}
 		audited := auditedStates{}
@@ -94,7 +94,7 @@ func (a *Auditor) eachMarket(fn func(n *Node, region string, v *fsm.View) error)
 
 // conservation checks that the number of credits in a region's market never changes.
 type conservation struct {
-	promise
+	invariantBase
 	holdings func(*fsm.View) (holdings, error)
 }
 

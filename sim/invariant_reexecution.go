@@ -15,7 +15,7 @@ import (
 
 // reexecution checks that the auditor gets the same result when it executes a certified ledger itself, from an honest node's entries.
 type reexecution struct {
-	promise
+	invariantBase
 	replicas map[string]*fsm.Machine // by region
 	from     *fsm.View               // ledger whose entries are being executed; it contains the documents that they name
 }
@@ -128,7 +128,7 @@ func (r *reexecution) close() (errs error) {
 }
 
 // bundles checks that bundles verify with nothing but the federation document.
-type bundles struct{ promise }
+type bundles struct{ invariantBase }
 
 // check verifies a bundle of the last entry that a certificate covers.
 func (b *bundles) check(v *fsm.View, note []byte, c *checkpoint.Checkpoint) error {

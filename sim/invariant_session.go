@@ -18,7 +18,7 @@ const sessionCheckMax = time.Minute
 
 // sessions checks that the history of each shared session is linearizable.
 type sessions struct {
-	promise
+	invariantBase
 	mu sync.Mutex
 	of map[string]*sessionHistory
 }
@@ -62,7 +62,7 @@ func (s *sessions) audit() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, h := range s.of {
-		if !h.changed || s.auditor.world.lies(h.region) {
+		if !h.changed || s.auditor.world.isByzantine(h.region) {
 			continue
 		}
 		history, ok, err := s.settle(h)

@@ -64,8 +64,10 @@ func RunLoad(ctx context.Context, l Load) (*LoadRun, error) {
 	r := &loadRun{LoadRun: LoadRun{Load: l, Processor: machine().Model}, ended: ctx.Err, measure: newMeasures(), before: map[string][]sealed{}, during: map[string][]sealed{}}
 	var doc *federation.Document
 	err = Run(func() error {
-		w, err := New(context.Background(), Config{Regions: l.Regions, Dir: dir, Latency: places.OneWay, Change: governed, publishing: r.measure.publishing,
-			Tap: func(_, _ peer.ID, proto protocol.ID, data []byte) { r.measure.traffic.tap(proto, data) }})
+		w, err := New(context.Background(), Config{
+			Regions: l.Regions, Dir: dir, Latency: places.OneWay, Change: governed, publishing: r.measure.publishing,
+			Tap: func(_, _ peer.ID, proto protocol.ID, data []byte) { r.measure.traffic.tap(proto, data) },
+		})
 		if err != nil {
 			return err
 		}
@@ -118,7 +120,7 @@ func (r *loadRun) run(ctx context.Context, w *World) error {
 		return err
 	}
 	var took []time.Duration
-	for _, c := range k.crews {
+	for _, c := range k.agentGroups {
 		for _, x := range c.tally.acked {
 			at, _ := r.measure.attestedAt(x.region, x.index)
 			took = append(took, at.Sub(x.submitted))
@@ -137,7 +139,7 @@ func (r *loadRun) prepare(ctx context.Context, k *work) (send func(context.Conte
 		return k.submit, k.prepare(ctx)
 	}
 	w, children := k.world, make([]*testfed.Child, r.Children)
-	crewOf := func(i int) *crew { return k.crews[i%len(children)%len(k.crews)] }
+	crewOf := func(i int) *agentGroup { return k.agentGroups[i%len(children)%len(k.agentGroups)] }
 	anchor := func(i int) *proof {
 		c, child := crewOf(i), children[i%len(children)]
 		region := child.Document.Regions[i/len(children)%r.ChildRegions].Name
@@ -146,7 +148,7 @@ func (r *loadRun) prepare(ctx context.Context, k *work) (send func(context.Conte
 		r.ProofHashes = len(child.Ledger.Consistency(last, child.Anchored[region]))
 		return c.signed(e, purposeOther)
 	}
-	first := map[*crew][]*proof{}
+	first := map[*agentGroup][]*proof{}
 	for i := range children {
 		c := crewOf(i)
 		children[i] = testfed.NewChild(fmt.Sprintf("c%03d", i), r.ChildRegions)

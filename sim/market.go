@@ -31,12 +31,12 @@ const (
 const licensedFor = market.LapseMillis*time.Millisecond - 2*FaultDelayMax
 
 // licensed reports whether the agents still hold their licences.
-func (c *crew) licensed() bool {
+func (c *agentGroup) licensed() bool {
 	return c.world.wallMillis()-c.licensedMillis < licensedFor.Milliseconds()
 }
 
 // pay signs the operator's payment to an agent's owner.
-func (c *crew) pay(to *testfed.Sender, amount int64) (p *proof) {
+func (c *agentGroup) pay(to *testfed.Sender, amount int64) (p *proof) {
 	c.world.byOperator(c.region, func(operator *testfed.Sender) {
 		p = c.act(operator, fsm.ActionMarketPay, map[string]any{"to": "owner-of-" + to.AgentID, "amount_micro": amount})
 	})
@@ -44,17 +44,17 @@ func (c *crew) pay(to *testfed.Sender, amount int64) (p *proof) {
 }
 
 // act signs an action in the region's market.
-func (c *crew) act(agent *testfed.Sender, action string, data map[string]any) *proof {
+func (c *agentGroup) act(agent *testfed.Sender, action string, data map[string]any) *proof {
 	data["region"] = c.region
 	return c.sign(agent, purposeTrade, action, data, "")
 }
 
-func (c *crew) issue(agent *testfed.Sender, r market.Resource, units int, price int64) *proof {
+func (c *agentGroup) issue(agent *testfed.Sender, r market.Resource, units int, price int64) *proof {
 	return c.act(agent, fsm.ActionMarketIssue, map[string]any{"resource": r.String(), "quantity": units, "price_micro": price})
 }
 
 // firstLicence signs the request for the licence that an agent's steps use. The licence gets the agent's number.
-func (c *crew) firstLicence(agent int) *proof {
+func (c *agentGroup) firstLicence(agent int) *proof {
 	price := int64(priceMin)
 	if agent == 0 {
 		price = richPrice
@@ -65,7 +65,7 @@ func (c *crew) firstLicence(agent int) *proof {
 // trade is the script of a region's market, and never ends. An owner takes a spare licence, and declares a new price for the first
 // one. Another owner buys the spare one and releases it.
 type trade struct {
-	*crew
+	*agentGroup
 	steps  int
 	seller int   // of the spare licence
 	spare  int64 // its number

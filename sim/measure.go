@@ -148,7 +148,7 @@ func (m *measures) honestCertificates(from, until float64) (count int) {
 	for region, certificates := range m.spread {
 		for _, certificate := range certificates {
 			at := certificate.at.Sub(m.began).Seconds()
-			if from < at && at <= until && !m.world.lies(region) {
+			if from < at && at <= until && !m.world.isByzantine(region) {
 				count++
 			}
 		}
@@ -162,7 +162,7 @@ func (m *measures) everywhere() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for region, of := range m.spread {
-		if m.world.lies(region) {
+		if m.world.isByzantine(region) {
 			continue
 		}
 		newest := of[slices.Max(slices.Collect(maps.Keys(of)))]

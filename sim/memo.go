@@ -116,7 +116,7 @@ func (m *memo) functions(on *mount, shareLedgers bool) node.Memo {
 		Frames:        &m.frames,
 	}
 	if shareLedgers {
-		f.OpenCopy = func(dir string, cfg fsm.Config) (follow.CopyReplica, error) { return m.openCopy(on, dir, cfg) }
+		f.OpenMirror = func(dir string, cfg fsm.Config) (follow.MirrorReplica, error) { return m.openMirror(on, dir, cfg) }
 		f.OpenMemberState = func(dir string, cfg fsm.Config) (node.MemberState, error) { return m.openMemberState(on, dir, cfg) }
 	}
 	return f

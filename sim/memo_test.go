@@ -92,9 +92,11 @@ func TestForgedStatementsAreNotMemoised(t *testing.T) {
 
 	later := parsed(t, fed.Document.Next())
 	dice, m := seeded(t), newMemo()
-	for kind, message := range map[string][]byte{memoCheckpoint: encode(attest.KindCheckpoint, note),
+	for kind, message := range map[string][]byte{
+		memoCheckpoint:  encode(attest.KindCheckpoint, note),
 		memoEvidence:    attest.EncodeEvidence(doc.Version, "a", evidence),
-		memoCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]), memoCertificate: encode(attest.KindCertificate, made)} {
+		memoCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]), memoCertificate: encode(attest.KindCertificate, made),
+	} {
 		for range 2 {
 			if _, err := m.OpenStatement(message, doc); err != nil {
 				t.Fatal(err)
@@ -243,17 +245,17 @@ func (l *line) feed(dice *rand.Rand, c follow.Replica, to int) error {
 	return nil
 }
 
-func openBoth(t *testing.T, m *memo, fed *testfed.Federation, dirs ...string) (shared []follow.CopyReplica, plain follow.CopyReplica) {
+func openBoth(t *testing.T, m *memo, fed *testfed.Federation, dirs ...string) (shared []follow.MirrorReplica, plain follow.MirrorReplica) {
 	t.Helper()
 	cfg := fsm.Config{Region: "a", Own: fed.Document}
 	for _, dir := range dirs {
-		c, err := m.openCopy(&mount{disk: newDisk()}, dir, cfg)
+		c, err := m.openMirror(&mount{disk: newDisk()}, dir, cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
 		shared = append(shared, c)
 	}
-	plain, err := follow.OpenCopy(store.NewMemory(), cfg)
+	plain, err := follow.OpenMirror(store.NewMemory(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -261,10 +263,10 @@ func openBoth(t *testing.T, m *memo, fed *testfed.Federation, dirs ...string) (s
 }
 
 // sameState checks that two replicas have the same state.
-func sameState(t *testing.T, one, other follow.CopyReplica) {
+func sameState(t *testing.T, one, other follow.MirrorReplica) {
 	t.Helper()
 	var roots, logs [2][32]byte
-	for i, r := range []follow.CopyReplica{one, other} {
+	for i, r := range []follow.MirrorReplica{one, other} {
 		v, err := r.View()
 		if err != nil {
 			t.Fatal(err)
@@ -294,9 +296,9 @@ func sameState(t *testing.T, one, other follow.CopyReplica) {
 	}
 }
 
-// TestARefusedBatchChangesNoCopy checks that a shared copy, like a real one, applies all of a batch or nothing. The
+// TestARefusedBatchChangesNoMirror checks that a shared copy, like a real one, applies all of a batch or nothing. The
 // follower relies on that when it looks for the bad entry, and would otherwise blame a good one.
-func TestARefusedBatchChangesNoCopy(t *testing.T) {
+func TestARefusedBatchChangesNoMirror(t *testing.T) {
 	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	history := newLine(t, fed, "alice", 5)
@@ -326,9 +328,9 @@ func TestARefusedBatchChangesNoCopy(t *testing.T) {
 	}
 }
 
-// TestCopiesThatShareAreTheSame compares copies that share their computations with one that does not. They receive different
+// TestMirrorsThatShareAreTheSame compares copies that share their computations with one that does not. They receive different
 // batches, and some are far behind.
-func TestCopiesThatShareAreTheSame(t *testing.T) {
+func TestMirrorsThatShareAreTheSame(t *testing.T) {
 	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	l, dice, m := newLine(t, fed, "alice", 40), seeded(t), newMemo()
@@ -473,7 +475,7 @@ func TestForgedHistoriesAreNotMemoised(t *testing.T) {
 				t.Fatal("an entry was taken twice")
 			}
 		}
-		for _, c := range []follow.CopyReplica{shown, plain} {
+		for _, c := range []follow.MirrorReplica{shown, plain} {
 			list, _, _ := follow.ParseEntries(l.entries[from:to], true)
 			if err := c.ApplyParsed(list, l.entries[from:to]); err != nil {
 				t.Fatal(err)
@@ -497,7 +499,7 @@ func TestForgedHistoriesAreNotMemoised(t *testing.T) {
 				}
 				refused++
 			}
-			for _, c := range []follow.CopyReplica{shown, plain} {
+			for _, c := range []follow.MirrorReplica{shown, plain} {
 				if err := c.ApplySeal(s); err != nil {
 					t.Fatal(err)
 				}
@@ -512,7 +514,7 @@ func TestForgedHistoriesAreNotMemoised(t *testing.T) {
 	if err := fork.feed(dice, copies[2], len(fork.entries)); err != nil {
 		t.Fatal(err)
 	}
-	alone, err := follow.OpenCopy(store.NewMemory(), fsm.Config{Region: "a", Own: fed.Document})
+	alone, err := follow.OpenMirror(store.NewMemory(), fsm.Config{Region: "a", Own: fed.Document})
 	if err != nil {
 		t.Fatal(err)
 	}

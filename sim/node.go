@@ -48,25 +48,25 @@ type Node struct {
 
 	document *federation.Document // initial document in its home
 
-	host     *memnet.Host // while the node is running
-	mount    *mount
-	running  atomic.Pointer[node.Node]
-	starts   int
-	patterns atomic.Int32             // that its store has added
-	rules    []fsm.StateVersion       // rules that its program knows at the next start; nil: those of this program
-	liar     atomic.Pointer[Liar]     // nil for an honest region
-	attacker atomic.Pointer[attacker] // nil for a node that has never attacked
-	gossip   openStreams
-	machine  machineState
-	fault    atomic.Pointer[Fault] // the active fault that affects this node, or nil
-	closing  sync.WaitGroup        // crashed programs that have not ended yet
+	host      *memnet.Host // while the node is running
+	mount     *mount
+	running   atomic.Pointer[node.Node]
+	starts    int
+	patterns  atomic.Int32                    // that its store has added
+	rules     []fsm.StateVersion              // rules that its program knows at the next start; nil: those of this program
+	byzantine atomic.Pointer[ByzantineRegion] // nil for an honest region
+	attacker  atomic.Pointer[attacker]        // nil for a node that has never attacked
+	gossip    openStreams
+	machine   machineState
+	fault     atomic.Pointer[Fault] // the active fault that affects this node, or nil
+	closing   sync.WaitGroup        // crashed programs that have not ended yet
 }
 
 // Name returns the node's region and number, for example a-1.
 func (n *Node) Name() string { return fmt.Sprintf("%s-%d", n.Region, n.Index+1) }
 
 // honest reports whether the node has neither lied nor attacked.
-func (n *Node) honest() bool { return n.liar.Load() == nil && n.attacker.Load() == nil }
+func (n *Node) honest() bool { return n.byzantine.Load() == nil && n.attacker.Load() == nil }
 
 // Running returns the running node, or nil.
 func (n *Node) Running() *node.Node { return n.running.Load() }
@@ -219,12 +219,12 @@ func start(nodes []*Node) (err error) {
 	return err
 }
 
-// found marks a voter's disk as that of a founding voter.
-func (n *Node) found() error {
+// bootstrap marks a voter's disk as that of a founding voter.
+func (n *Node) bootstrap() error {
 	if !n.Votes {
 		return nil
 	}
-	return os.WriteFile(filepath.Join(n.dir, home.FileFounding), nil, 0o600)
+	return os.WriteFile(filepath.Join(n.dir, home.FileBootstrap), nil, 0o600)
 }
 
 var errNotRunning = errors.New("sim: the node is not running")

@@ -88,7 +88,7 @@ const (
 // offender is an agent that sends bad proofs. It is also the script that prepares it: the operator registers and pays it, and it
 // makes a session active. Refused steps do not change that session, so all of them start from the same head.
 type offender struct {
-	*crew
+	*agentGroup
 	number             int
 	agent              *testfed.Sender
 	stage              int // of its preparation
@@ -105,12 +105,12 @@ const (
 	stageReady
 )
 
-func (c *crew) replaceOffender() {
+func (c *agentGroup) replaceOffender() {
 	number := 1
 	if c.offender != nil {
 		number += c.offender.number
 	}
-	c.offender = &offender{crew: c, number: number, agent: c.world.newAgent(fmt.Sprintf("offender-%d-of-%s", number, c.region))}
+	c.offender = &offender{agentGroup: c, number: number, agent: c.world.newAgent(fmt.Sprintf("offender-%d-of-%s", number, c.region))}
 	c.urgent.push(&job{script: c.offender, home: &c.urgent})
 }
 
@@ -133,7 +133,7 @@ func (o *offender) accepted(r *fsm.Receipt) bool {
 }
 
 // offend returns a job with a proof that only one gate must refuse, or nil if there is no such proof now.
-func (c *crew) offend(g *gate, clocksWrong bool) *job {
+func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 	o := c.offender
 	switch {
 	case o.stage < stageReady, g.name == gateGini && !c.licensed():

@@ -21,7 +21,7 @@ const patternTimeMax = 5 * time.Minute
 func (r *run) timePatterns(ctx context.Context) (report.Timing, error) {
 	r.world.Auditor.observe.Store(nil) // the certificates that follow are not the workload's
 
-	from := r.work.crewsOf(false)
+	from := r.work.agentGroupsOf(false)
 	to := slices.DeleteFunc(r.world.All(), func(n *Node) bool { return !n.honest() })
 	return timePatterns(ctx, "a node", from[:min(4, len(from))], to)
 }
@@ -31,17 +31,17 @@ func (t *tree) timePatterns(ctx context.Context) (report.Timing, error) {
 	if len(t.live) < len(t.all) {
 		return report.Timing{}, nil
 	}
-	from, to := map[*branch]*crew{}, []*Node{}
+	from, to := map[*branch]*agentGroup{}, []*Node{}
 	for _, b := range t.all {
 		if to = append(to, b.world.All()...); b.depth == leafDepth {
-			from[b.parent] = b.work.crews[0]
+			from[b.parent] = b.work.agentGroups[0]
 		}
 	}
 	return timePatterns(ctx, "a node of a leaf", slices.Collect(maps.Values(from)), to)
 }
 
 // timePatterns elevates a pattern in the region of each crew, and measures when each node of to lists it.
-func timePatterns(ctx context.Context, where string, from []*crew, to []*Node) (report.Timing, error) {
+func timePatterns(ctx context.Context, where string, from []*agentGroup, to []*Node) (report.Timing, error) {
 	var wg sync.WaitGroup
 	took, errs := make([][]time.Duration, len(from)), make([]error, len(from))
 	for i, c := range from {
@@ -52,7 +52,7 @@ func timePatterns(ctx context.Context, where string, from []*crew, to []*Node) (
 	return report.Timing{Name: "pattern", What: "pattern handed to " + where + " → each honest node lists it", Count: len(all), Took: report.QuantilesOf(all)}, errors.Join(errs...)
 }
 
-func (c *crew) timePattern(ctx context.Context, name string, to []*Node) (took []time.Duration, err error) {
+func (c *agentGroup) timePattern(ctx context.Context, name string, to []*Node) (took []time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patternTimeMax)
 	defer cancel()
 	nodes, agent := c.world.Nodes(c.region), c.agents[0] // other regions ignore an agent until their copies have its registration

@@ -130,10 +130,10 @@ func (p Plan) proofs() int { return int(p.Work.Duration.Seconds() * float64(p.Wo
 // workers returns the number of regions that have work.
 func (p Plan) workers() int { return min(p.Work.Turns, p.Config.Regions) }
 
-// sealEvery returns a region's seal interval. Without faults, each region seals once its turn is over: the interval counts
+// sealInterval returns a region's seal interval. Without faults, each region seals once its turn is over: the interval counts
 // from the election of its leader, before the nodes have settled. A region without work does not seal during the run. With
 // faults, leaders change and would start counting again, so all regions use the same interval.
-func (p Plan) sealEvery(number int) time.Duration {
+func (p Plan) sealInterval(number int) time.Duration {
 	switch {
 	case p.Seal > 0 && p.isVictim(number):
 		// A liar needs a checkpoint to contradict, and a new leader counts the interval from its election.
@@ -176,7 +176,7 @@ func (p Plan) idle(number int) bool { return len(p.Faults) == 0 && number >= p.w
 
 // times adapts a region's Raft settings.
 func (p Plan) times(number int, raft *region.Config) {
-	raft.SealInterval = p.sealEvery(number)
+	raft.SealInterval = p.sealInterval(number)
 	if p.quiet(number) {
 		raft.CommitTimeout, raft.HeartbeatTimeout, raft.ElectionTimeout = commitQuiet, heartbeatQuiet, heartbeatQuiet
 	}
@@ -204,9 +204,11 @@ func Swarm(seed uint64) (Plan, error) {
 	between := func(lowest, highest int) int { return lowest + rng.IntN(highest-lowest+1) }
 	regions := between(swarmRegionsMin, swarmRegionsMax)
 	voters := 3 + 2*rng.IntN(2)
-	p := Plan{Name: fmt.Sprintf("swarm-%d", seed), Liveness: swarmLiveness,
+	p := Plan{
+		Name: fmt.Sprintf("swarm-%d", seed), Liveness: swarmLiveness,
 		Config: Config{Regions: regions, Voters: voters, Nodes: regions * (voters + between(1, swarmMembersMax)), Seed: seed},
-		Work:   Workload{Turns: regions * between(1, 3), Rate: between(4, 20), Duration: swarmDuration}}
+		Work:   Workload{Turns: regions * between(1, 3), Rate: between(4, 20), Duration: swarmDuration},
+	}
 	liars := regions - federation.Quorum(regions) // at most this many
 	kinds := swarmKinds()
 	for range between(swarmFaultsMin, swarmFaultsMax) {

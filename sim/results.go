@@ -27,10 +27,12 @@ const (
 func (r *run) report() *report.Report {
 	cfg := r.plan.Config
 	voters := cfg.Regions * cfg.Voters
-	rep := &report.Report{Schema: report.Schema, Engine: report.EngineReal, Scenario: r.plan.Name, Seed: cfg.Seed, Nodes: cfg.nodes(),
+	rep := &report.Report{
+		Schema: report.Schema, Engine: report.EngineReal, Scenario: r.plan.Name, Seed: cfg.Seed, Nodes: cfg.nodes(),
 		Regions: cfg.Regions, Voters: voters, Quorum: federation.Quorum(cfg.Regions), Members: cfg.nodes() - voters, Routers: r.routers, VirtualSeconds: r.lasted.Seconds(),
 		Violations: len(r.broken), Broken: r.broken, Findings: r.findings, Faults: r.faults, Settings: settings(r.plan), Timeline: r.moments, Events: r.events,
-		Invariants: r.invariants(), Gini: r.gini, Memo: r.memo, Laptops: r.laptops, Machine: machine()}
+		Invariants: r.invariants(), Gini: r.gini, Memo: r.memo, Laptops: r.laptops, Machine: machine(),
+	}
 	rep.Easier = easier(r.plan)
 	if r.work == nil {
 		return rep // the run ended before the workload
@@ -41,8 +43,8 @@ func (r *run) report() *report.Report {
 	rep.Availability = r.availability()
 	rep.Lies, rep.Traffic = r.lies(), m.report(rep.Nodes, m.certificates())
 	commit, attested := r.follow(false, func(m *report.Moment) *report.Stages { return &m.Stages })
-	r.follow(true, func(m *report.Moment) *report.Stages { return &m.Liars })
-	maps.DeleteFunc(m.spread, func(region string, _ map[int64]*arrivals) bool { return r.world.lies(region) })
+	r.follow(true, func(m *report.Moment) *report.Stages { return &m.Byzantine })
+	maps.DeleteFunc(m.spread, func(region string, _ map[int64]*arrivals) bool { return r.world.isByzantine(region) })
 	rep.Certificates, rep.Example = m.certificates(), m.example(r.places)
 	spread, everyNode := m.pairs(r.places).summary()
 	rep.Spread, rep.PropagationMS, rep.LimitMS = spread, everyNode.Took, everyNode.Limit.P99
@@ -54,7 +56,8 @@ func (r *run) report() *report.Report {
 	rep.Timings = []report.Timing{
 		{Name: "commit", What: "proof handed to a node → its receipt", Count: len(commit), Took: report.QuantilesOf(commit), Limit: report.QuantilesOf([]time.Duration{localCommit})},
 		certified, everyNode,
-		{Name: "attested", What: "proof handed to a node → a certificate covers it", Count: len(attested), Took: report.QuantilesOf(attested)}}
+		{Name: "attested", What: "proof handed to a node → a certificate covers it", Count: len(attested), Took: report.QuantilesOf(attested)},
+	}
 	if r.patterns.Count > 0 {
 		rep.Timings = append(rep.Timings, r.patterns)
 	}
@@ -68,7 +71,7 @@ func (r *run) follow(liars bool, stages func(*report.Moment) *report.Stages) (co
 		at := t.Sub(r.measure.began).Seconds()
 		return stages(&r.moments[sort.Search(len(r.moments)-1, func(i int) bool { return r.moments[i].At >= at })])
 	}
-	for _, c := range r.work.crewsOf(liars) {
+	for _, c := range r.work.agentGroupsOf(liars) {
 		for _, t := range c.tally.sentAt {
 			after(t).Submitted++
 		}
@@ -104,7 +107,7 @@ func (r *run) lies() (list []report.Lie) {
 		convicted, judges := map[string]bool{}, map[string]bool{}
 		for a, first := range r.world.Auditor.raised {
 			at := first.at.Sub(r.measure.began).Seconds()
-			if !slices.Contains(f.Regions, a.about) || r.world.lies(a.by) || a.kind == attest.AlarmRefused || at < f.From {
+			if !slices.Contains(f.Regions, a.about) || r.world.isByzantine(a.by) || a.kind == attest.AlarmRefused || at < f.From {
 				continue
 			}
 			what := "it raised an alarm about " + a.about + " at " + first.detail
@@ -240,8 +243,10 @@ func (p pairs) summary() (report.Spread, report.Timing) {
 	}
 	s.Curve, s.Limit = curve(took, p.missing), curve(limit, 0)
 	slices.Sort(ratio)
-	return s, report.Timing{Name: "every node", What: "certificate published → a node has verified it", Count: len(p.all), Took: report.QuantilesOf(took),
-		Limit: report.QuantilesOf(limit), Ratio: report.Rank(ratio, 0.5)}
+	return s, report.Timing{
+		Name: "every node", What: "certificate published → a node has verified it", Count: len(p.all), Took: report.QuantilesOf(took),
+		Limit: report.QuantilesOf(limit), Ratio: report.Rank(ratio, 0.5),
+	}
 }
 
 // curve returns the share of pairs reached over time.
@@ -277,8 +282,10 @@ func (m *measures) regions(places *Placement) (list []report.Region, all report.
 		list = append(list, r)
 	}
 	slices.Sort(ratios)
-	return list, report.Timing{Name: "certificate", What: fmt.Sprintf("seal proposed → certificate of %d of %d regions", federation.Quorum(len(m.world.names)), len(m.world.names)),
-		Count: len(took), Took: report.QuantilesOf(took), Limit: report.QuantilesOf(limits), Ratio: report.Rank(ratios, 0.5)}
+	return list, report.Timing{
+		Name: "certificate", What: fmt.Sprintf("seal proposed → certificate of %d of %d regions", federation.Quorum(len(m.world.names)), len(m.world.names)),
+		Count: len(took), Took: report.QuantilesOf(took), Limit: report.QuantilesOf(limits), Ratio: report.Rank(ratios, 0.5),
+	}
 }
 
 func (r *run) invariants() (list []report.Invariant) {
@@ -302,7 +309,7 @@ func settings(p Plan) (list []report.Setting) {
 	add := func(name, simulated, def, why string) {
 		list = append(list, report.Setting{Name: name, Simulated: simulated, Default: def, Why: why})
 	}
-	first, last := p.sealEvery(0), p.sealEvery(p.workers()-1)
+	first, last := p.sealInterval(0), p.sealInterval(p.workers()-1)
 	switch {
 	case p.Seal > 0:
 		add("seal interval", fmt.Sprintf("%v, or half of that in a region with a fault", p.Seal), "1s",
@@ -347,8 +354,8 @@ func easier(p Plan) (list []string) {
 		}
 		list = append(list, text+". The time to recover includes the wait for a seal.")
 	}
-	if p.Config.StartWithin > 0 {
-		list = append(list, fmt.Sprintf("Members start over %v, not at the same instant.", p.Config.StartWithin))
+	if p.Config.StartWindow > 0 {
+		list = append(list, fmt.Sprintf("Members start over %v, not at the same instant.", p.Config.StartWindow))
 	}
 	if p.Name == ScenarioDefault {
 		list = append(list, fmt.Sprintf("The work lasts %v, and a certificate needs %d of %d regions. "+

@@ -39,7 +39,7 @@ type Scenario struct {
 	Seed     uint64      `yaml:"seed"`
 	Small    Size        `yaml:"small"` // for tests
 	Large    Size        `yaml:"large"`
-	Start    Duration    `yaml:"start"` // see [Config.StartWithin]
+	Start    Duration    `yaml:"start"` // see [Config.StartWindow]
 	Seal     Duration    `yaml:"seal"`  // see [Plan]
 	Settle   Duration    `yaml:"settle"`
 	Liveness Duration    `yaml:"liveness"`
@@ -53,7 +53,7 @@ type faultForm struct {
 	FaultConfig `yaml:",inline"`
 	At          Duration `yaml:"at"`
 	For         Duration `yaml:"for"`     // 0: until the workload ends
-	Every       Duration `yaml:"every"`   // interval between repetitions
+	Interval    Duration `yaml:"every"`   // interval between repetitions
 	Times       int      `yaml:"times"`   // default: 1
 	InTurn      bool     `yaml:"in-turn"` // another node each time
 	Delay       Duration `yaml:"delay"`
@@ -166,7 +166,7 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		Liveness: time.Duration(s.Liveness),
 	}
 	p.Config.Seed = s.Seed
-	p.Config.StartWithin = time.Duration(s.Start)
+	p.Config.StartWindow = time.Duration(s.Start)
 	p.Work.Trading = s.Trading
 	p.Work.Patterns = s.Patterns
 
@@ -207,12 +207,12 @@ func (f *faultForm) plan(seed uint64) (list []Planned, err error) {
 		return nil, fmt.Errorf("only is %q, want small or large", f.Only)
 	case f.Times < 0 || times > FaultsMax:
 		return nil, fmt.Errorf("times is %d, want 1 to %d", f.Times, FaultsMax)
-	case times > 1 && f.Every <= 0:
+	case times > 1 && f.Interval <= 0:
 		return nil, fmt.Errorf("times is %d, so every must be set", times)
-	case f.At < 0 || f.For < 0 || f.Every < 0:
+	case f.At < 0 || f.For < 0 || f.Interval < 0:
 		return nil, errors.New("at, for and every must not be negative")
-	case times > 1 && (f.For == 0 || f.For > f.Every):
-		return nil, fmt.Errorf("for must be set and at most %v, the value of every", time.Duration(f.Every))
+	case times > 1 && (f.For == 0 || f.For > f.Interval):
+		return nil, fmt.Errorf("for must be set and at most %v, the value of every", time.Duration(f.Interval))
 	}
 	for i := range times {
 		cfg := f.FaultConfig
@@ -224,7 +224,7 @@ func (f *faultForm) plan(seed uint64) (list []Planned, err error) {
 		if err != nil {
 			return nil, err
 		}
-		x := Planned{From: time.Duration(f.At) + time.Duration(i)*time.Duration(f.Every), Fault: fault}
+		x := Planned{From: time.Duration(f.At) + time.Duration(i)*time.Duration(f.Interval), Fault: fault}
 		if f.For > 0 {
 			x.Until = x.From + time.Duration(f.For)
 		}

@@ -78,15 +78,15 @@ func checkCounts(t *testing.T, rep *report.Report) {
 	t.Helper()
 	var last report.Moment
 	for _, m := range rep.Timeline {
-		for _, s := range [][2]report.Stages{{last.Stages, m.Stages}, {last.Liars, m.Liars}} {
+		for _, s := range [][2]report.Stages{{last.Stages, m.Stages}, {last.Byzantine, m.Byzantine}} {
 			if was, is := s[0], s[1]; is.Submitted < was.Submitted || is.Committed < was.Committed || is.Attested < was.Attested || is.Attested > is.Committed {
 				t.Errorf("at %.1f s, the timeline goes from %+v to %+v", m.At, was, is)
 			}
 		}
 		last = m
 	}
-	for i, p := range []report.Proofs{rep.Proofs, rep.LiarProofs} {
-		end := []report.Stages{last.Stages, last.Liars}[i]
+	for i, p := range []report.Proofs{rep.Proofs, rep.ByzantineProofs} {
+		end := []report.Stages{last.Stages, last.Byzantine}[i]
 		if p.Submitted != p.Committed+p.Refused+p.Failed+p.Ignored || end != (report.Stages{Submitted: p.Submitted, Committed: p.Committed, Attested: p.Attested}) {
 			t.Errorf("the counts are %+v, and the timeline ends at %+v", p, end)
 		}
@@ -115,8 +115,8 @@ func checkLies(t *testing.T, scenario string, rep *report.Report) {
 		if scenario == ScenarioDefault && (l.ConvictedBy != rep.Honest() || l.CertificatesAfter < rep.Honest()) {
 			t.Errorf("the lie is %+v, want every honest region to convict it and to get a certificate afterwards", l)
 		}
-		if scenario == "equivocation" && (!slices.Equal(l.Convicted, l.Regions) || l.ConvictedBy != rep.Honest() || l.ConvictedAt <= l.At || rep.LiarProofs.Attested == 0) {
-			t.Errorf("want a conviction by every honest region, and earlier proofs that stay attested: %+v, %+v", l, rep.LiarProofs)
+		if scenario == "equivocation" && (!slices.Equal(l.Convicted, l.Regions) || l.ConvictedBy != rep.Honest() || l.ConvictedAt <= l.At || rep.ByzantineProofs.Attested == 0) {
+			t.Errorf("want a conviction by every honest region, and earlier proofs that stay attested: %+v, %+v", l, rep.ByzantineProofs)
 		}
 	}
 }
@@ -124,8 +124,10 @@ func checkLies(t *testing.T, scenario string, rep *report.Report) {
 // TestScenariosAreThere checks that the documented scenarios exist.
 func TestScenariosAreThere(t *testing.T) {
 	names := ScenarioNames()
-	for _, want := range []string{"world", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping", "slow-disk", "clock-skew", "equivocation", "rewrite",
-		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot", "soak", "day", "market", "tree", "laptops"} {
+	for _, want := range []string{
+		"world", "turns", "calm", "leader-churn", "rolling-restart", "region-loss", "split-brain", "flapping", "slow-disk", "clock-skew", "equivocation", "rewrite",
+		"bad-entry", "silent-third", "over-a-third", "colluders", "sybil-quarter", "spam", "eclipse", "cold-boot", "soak", "day", "market", "tree", "laptops",
+	} {
 		if !slices.Contains(names, want) {
 			t.Errorf("%s is missing", want)
 		}

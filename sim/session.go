@@ -14,12 +14,12 @@ import (
 )
 
 // session returns a session that can take its next step. It begins a new one if all others wait for an answer.
-func (c *crew) session() *job {
+func (c *agentGroup) session() *job {
 	if j := c.sessions.pop(); j != nil {
 		return j
 	}
 	c.opened++
-	s := &agentSession{crew: c, agent: c.agents[c.draw.IntN(len(c.agents))], id: fmt.Sprintf("w%d", c.opened), steps: []session.State{session.Init}}
+	s := &agentSession{agentGroup: c, agent: c.agents[c.draw.IntN(len(c.agents))], id: fmt.Sprintf("w%d", c.opened), steps: []session.State{session.Init}}
 	for range 1 + c.draw.IntN(toolCallsMax) {
 		s.steps = append(s.steps, session.Computing, session.Validated)
 	}
@@ -60,7 +60,7 @@ func (t toolCall) data(id string) map[string]any {
 // agentSession is a whole session: it opens, makes some tool calls and ends. A call declares its effect, uses a licence and gets a
 // budget. The step after it spends a part of that. The agent signs steps ahead with the chain of the Go SDK, which also adds data.via.
 type agentSession struct {
-	*crew
+	*agentGroup
 	agent *testfed.Sender
 	id    string
 	steps []session.State // not accepted yet; Init opens the session
@@ -127,7 +127,7 @@ func (s *agentSession) take(outcomes []submit.Decided) (follows []bool) {
 		results[i] = resultOf(&outcomes[i])
 	}
 	for _, x := range s.chain.Take(results, time.UnixMilli(s.world.wallMillis())) {
-		if follows = append(follows, x.Follows); x.Fate == client.Recorded && x.Receipt.Accepted() {
+		if follows = append(follows, x.Follows); x.Status == client.Recorded && x.Receipt.Accepted() {
 			s.recent, s.steps = x.ID, s.steps[1:]
 		}
 	}

@@ -143,8 +143,8 @@ func (m *memo) close() (err error) {
 	return err
 }
 
-// sharedCopy is a node's copy of another region's ledger.
-type sharedCopy struct {
+// sharedMirror is a node's copy of another region's ledger.
+type sharedMirror struct {
 	ledger *sharedLedger
 	mount  *mount
 	dir    string
@@ -154,37 +154,37 @@ type sharedCopy struct {
 	offered []byte // document for the next entries
 }
 
-var _ follow.CopyReplica = (*sharedCopy)(nil)
+var _ follow.MirrorReplica = (*sharedMirror)(nil)
 
-// openCopy opens a copy at its position on disk.
-func (m *memo) openCopy(on *mount, dir string, cfg fsm.Config) (follow.CopyReplica, error) {
+// openMirror opens a copy at its position on disk.
+func (m *memo) openMirror(on *mount, dir string, cfg fsm.Config) (follow.MirrorReplica, error) {
 	if err := on.check(); err != nil {
 		return nil, err
 	}
 	l, err := m.sharedLedger(cfg, false)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", follow.ErrCopyUnusable, err)
+		return nil, fmt.Errorf("%w: %w", follow.ErrMirrorUnusable, err)
 	}
 	return openShared(on, dir, l)
 }
 
-func openShared(on *mount, dir string, l *sharedLedger) (*sharedCopy, error) {
+func openShared(on *mount, dir string, l *sharedLedger) (*sharedMirror, error) {
 	on.disk.mu.Lock()
-	durable, ok := on.disk.copies[dir]
+	durable, ok := on.disk.mirrors[dir]
 	on.disk.mu.Unlock()
 	if ok && durable.ledger != l {
-		return nil, fmt.Errorf("%w: it was executed under another document", follow.ErrCopyUnusable)
+		return nil, fmt.Errorf("%w: it was executed under another document", follow.ErrMirrorUnusable)
 	}
-	return &sharedCopy{ledger: l, mount: on, dir: dir, at: cmp.Or(durable.at, l.empty)}, nil
+	return &sharedMirror{ledger: l, mount: on, dir: dir, at: cmp.Or(durable.at, l.empty)}, nil
 }
 
-// copyPosition is the durable position of a copy.
-type copyPosition struct {
+// mirrorPosition is the durable position of a copy.
+type mirrorPosition struct {
 	ledger *sharedLedger
 	at     *snapshot
 }
 
-func (c *sharedCopy) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err error) {
+func (c *sharedMirror) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.mount.check(); err != nil {
@@ -204,7 +204,7 @@ func (c *sharedCopy) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err err
 	return nil
 }
 
-func (c *sharedCopy) apply(parsed []*fsm.Entry, entries [][]byte) (err error) {
+func (c *sharedMirror) apply(parsed []*fsm.Entry, entries [][]byte) (err error) {
 	key := c.at.key.fed
 	if c.offered != nil {
 		key = c.ledger.memo.extend(key, "document", c.offered)
@@ -226,7 +226,7 @@ func (c *sharedCopy) apply(parsed []*fsm.Entry, entries [][]byte) (err error) {
 	return err
 }
 
-func (c *sharedCopy) ApplySeal(seal *fsm.Seal) (err error) {
+func (c *sharedMirror) ApplySeal(seal *fsm.Seal) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.mount.check(); err != nil {
@@ -237,22 +237,22 @@ func (c *sharedCopy) ApplySeal(seal *fsm.Seal) (err error) {
 	return err
 }
 
-func (c *sharedCopy) OfferDocument(canonical []byte) error {
+func (c *sharedMirror) OfferDocument(canonical []byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.offered = canonical
 	return nil
 }
 
-func (c *sharedCopy) Holds() (digest [32]byte, ok bool) { return c.ledger.cfg.Own.Digest(), true }
+func (c *sharedMirror) Holds() (digest [32]byte, ok bool) { return c.ledger.cfg.Own.Digest(), true }
 
-func (c *sharedCopy) Size() int64 {
+func (c *sharedMirror) Size() int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.at.size
 }
 
-func (c *sharedCopy) View() (*fsm.View, error) {
+func (c *sharedMirror) View() (*fsm.View, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -268,22 +268,22 @@ func (c *sharedCopy) View() (*fsm.View, error) {
 	return v, nil
 }
 
-func (c *sharedCopy) Check(ctx context.Context) error {
+func (c *sharedMirror) Check(ctx context.Context) error {
 	c.mu.Lock()
 	at := c.at
 	c.mu.Unlock()
 	return fsm.Check(ctx, at.st, c.ledger.cfg, func(string, int64, int64) {})
 }
 
-// Close implements [follow.CopyReplica]. It makes the position durable, unless the node has crashed.
-func (c *sharedCopy) Close() error {
+// Close implements [follow.MirrorReplica]. It makes the position durable, unless the node has crashed.
+func (c *sharedMirror) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	d := c.mount.disk
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !c.mount.dead.Load() {
-		d.copies[c.dir] = copyPosition{c.ledger, c.at}
+		d.mirrors[c.dir] = mirrorPosition{c.ledger, c.at}
 	}
 	return nil
 }
@@ -291,7 +291,7 @@ func (c *sharedCopy) Close() error {
 // sharedState is a member's state, shared with the other members of its region. A member that is not at the same snapshot as the
 // others can prove only what was sealed since, like a node that has just started.
 type sharedState struct {
-	*sharedCopy
+	*sharedMirror
 	newest []byte // last recorded certificate; used only by the goroutine that changes the state
 }
 
@@ -309,7 +309,7 @@ func (m *memo) openMemberState(on *mount, dir string, cfg fsm.Config) (node.Memb
 	if err != nil {
 		return nil, err
 	}
-	return &sharedState{sharedCopy: c}, nil
+	return &sharedState{sharedMirror: c}, nil
 }
 
 func (s *sharedState) Certify(signed []byte) (err error) {

@@ -34,14 +34,14 @@ type Progress struct {
 
 // Phases of a run.
 const (
-	PhaseFound   = "founding"    // nodes start and found their regions
-	PhaseLaptops = "laptops"     // joined laptops send their records, if the plan has any
-	PhaseSettle  = "settling"    // nodes connect, and operators register the agents
-	PhaseSafety  = "working"     // agents submit proofs, and faults happen
-	PhaseLive    = "catching up" // faults have ended; everything committed must be attested
-	PhaseAnchor  = "anchoring"   // in a tree, anchors travel to the root, and patterns to all nodes
-	PhaseAudit   = "auditing"
-	PhaseClose   = "closing"
+	PhaseBootstrap = "founding"    // nodes start and found their regions
+	PhaseLaptops   = "laptops"     // joined laptops send their records, if the plan has any
+	PhaseSettle    = "settling"    // nodes connect, and operators register the agents
+	PhaseSafety    = "working"     // agents submit proofs, and faults happen
+	PhaseLive      = "catching up" // faults have ended; everything committed must be attested
+	PhaseAnchor    = "anchoring"   // in a tree, anchors travel to the root, and patterns to all nodes
+	PhaseAudit     = "auditing"
+	PhaseClose     = "closing"
 )
 
 // Simulate runs a plan and returns a report, which includes violated promises. An error means that the run could not be
@@ -145,9 +145,9 @@ type run struct {
 func newRun(plan Plan, ended func() error) *run {
 	r := &run{plan: plan, ended: ended, measure: newMeasures(), phases: make([]faultPhase, len(plan.Faults))}
 	for _, f := range plan.Faults {
-		r.faults = append(r.faults, report.Fault{Name: f.Fault.Name(), Lie: f.Fault.isLie()})
+		r.faults = append(r.faults, report.Fault{Name: f.Fault.Name(), Lie: f.Fault.isByzantine()})
 	}
-	r.progress = Progress{Phase: PhaseFound, Nodes: plan.Config.nodes(), Proofs: plan.proofs()}
+	r.progress = Progress{Phase: PhaseBootstrap, Nodes: plan.Config.nodes(), Proofs: plan.proofs()}
 	return r
 }
 
@@ -171,8 +171,8 @@ func (r *run) inBubble(s shape) error {
 	return s.simulate(ctx)
 }
 
-// found starts the federation.
-func (r *run) found(ctx context.Context) (err error) {
+// bootstrap starts the federation.
+func (r *run) bootstrap(ctx context.Context) (err error) {
 	cfg := r.plan.Config
 	if r.places, err = NewPlacement(cfg.Regions, cfg.Seed); err != nil {
 		return err
@@ -198,7 +198,7 @@ func (r *run) found(ctx context.Context) (err error) {
 }
 
 func (r *run) simulate(ctx context.Context) (err error) {
-	if err := r.found(ctx); err != nil {
+	if err := r.bootstrap(ctx); err != nil {
 		return err
 	}
 	defer func() {
@@ -426,7 +426,7 @@ func (r *run) event(what string) {
 
 // sample adds a point to the report's timeline. Its proofs are counted at the end, when all liars are known.
 func (r *run) sample() {
-	up, proofs := r.world.running(), r.work.sum(r.work.crews)
+	up, proofs := r.world.running(), r.work.sum(r.work.agentGroups)
 	r.moments = append(r.moments, report.Moment{At: r.elapsed().Seconds(), NodesUp: up, Messages: r.measure.traffic.messages()})
 	r.update(func(p *Progress) {
 		p.NodesUp, p.Submitted, p.Committed, p.Attested = up, proofs.Submitted, proofs.Committed, proofs.Attested
@@ -453,7 +453,7 @@ func (w *World) caughtUp() (bool, error) {
 		}
 
 		// A region that lied also lied to its own members, which are right to stop.
-		if w.lies(n.Region) {
+		if w.isByzantine(n.Region) {
 			continue
 		}
 

@@ -62,7 +62,7 @@ const (
 	processBytes = 160 << 20
 	nodeBytes    = 452 << 10
 	voterBytes   = 1 << 20  // on top of nodeBytes
-	copyBytes    = 20 << 10 // for each voter and other region
+	mirrorBytes  = 20 << 10 // for each voter and other region
 	laptopBytes  = 640 << 10
 	entryBytes   = 6 << 10 // for each proof and state that holds it
 )
@@ -95,7 +95,7 @@ func (p Plan) federationBytes() int64 {
 	}
 
 	total := int64(cfg.nodes()) * nodeBytes
-	total += int64(voters) * (voterBytes + int64(cfg.Regions-1)*copyBytes)
+	total += int64(voters) * (voterBytes + int64(cfg.Regions-1)*mirrorBytes)
 	total += int64(cfg.Laptops) * laptopBytes
 	total += int64(p.proofs()) * int64(states) * entryBytes
 	return total

@@ -87,9 +87,9 @@ func TestSwarmDraws(t *testing.T) {
 	}
 }
 
-// TestALiarMayStopItsMembers: a member stops if most of its voters serve a bad entry. That breaks no promise, also if
+// TestAByzantineRegionMayStopItsMembers: a member stops if most of its voters serve a bad entry. That breaks no promise, also if
 // the member was restarted before.
-func TestALiarMayStopItsMembers(t *testing.T) {
+func TestAByzantineRegionMayStopItsMembers(t *testing.T) {
 	for _, kind := range []string{"restart", "wipe"} {
 		t.Run(kind, func(t *testing.T) {
 			simulateFaults(t, nil,

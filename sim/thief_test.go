@@ -47,9 +47,11 @@ func (w *World) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 	if err := access.SetDocument(w.Fed.Document); err != nil {
 		t.Fatal(err)
 	}
-	srv := follow.Serve(follow.ServerConfig{Host: thief.host, Access: access, Region: thief.Region, Logger: slog.New(slog.DiscardHandler),
+	srv := follow.Serve(follow.ServerConfig{
+		Host: thief.host, Access: access, Region: thief.Region, Logger: slog.New(slog.DiscardHandler),
 		Source: follow.Source{Feed: follow.NewFeed(m.Size()), Age: func() time.Duration { return 0 }, Lend: func(read func(*fsm.View) error) error { return fsm.WithView(m, read) }},
-		Copy:   func(string) (follow.Source, bool) { return follow.Source{}, false }})
+		Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
+	})
 	return func() { _, _ = srv.Close(), m.Close() }
 }
 
@@ -67,9 +69,11 @@ func (w *World) readAs(n *Node, region string) (*fsm.Machine, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	err = follow.CatchUp(ctx, follow.Config{Host: n.host, Region: region, Replica: m, Foreign: true, Peers: func() []peer.ID { return peers },
+	err = follow.CatchUp(ctx, follow.Config{
+		Host: n.host, Region: region, Replica: m, Foreign: true, Peers: func() []peer.ID { return peers },
 		OnAdvance: func(int64, bool) {}, OnExecuted: func(*fsm.Seal) {}, OnRefused: func(*follow.Refused) error { return nil },
-		OpenEntries: follow.ParseEntries, Wall: time.Now, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
+		OpenEntries: follow.ParseEntries, Wall: time.Now, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
+	})
 	return m, err
 }
 

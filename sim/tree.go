@@ -204,7 +204,7 @@ func (t *tree) simulate(ctx context.Context) error {
 func (t *tree) report() *report.Report { return cmp.Or(t.summed, t.run.report()) }
 
 func (t *tree) runPhases(ctx context.Context) error {
-	if err := t.each(PhaseFound, t.live, func(b *branch) error { return t.found(ctx, b) }); err != nil {
+	if err := t.each(PhaseBootstrap, t.live, func(b *branch) error { return t.bootstrap(ctx, b) }); err != nil {
 		return err
 	}
 	t.shareBounds()
@@ -242,8 +242,8 @@ func (t *tree) runPhases(ctx context.Context) error {
 	return cmp.Or(err, t.each(PhaseAudit, t.live, func(b *branch) error { return b.audit(err) }))
 }
 
-// found starts a federation. Its voters know the voters of one region of its parent.
-func (t *tree) found(ctx context.Context, b *branch) error {
+// bootstrap starts a federation. Its voters know the voters of one region of its parent.
+func (t *tree) bootstrap(ctx context.Context, b *branch) error {
 	b.started, b.poll = t.started, t.poll
 	b.plan.Config.behind = market.EpochMillis * time.Millisecond // anchors carry the true time, so the leap must end there
 	b.plan.Config.configure = func(n *Node, cfg *node.Config) {
@@ -258,7 +258,7 @@ func (t *tree) found(ctx context.Context, b *branch) error {
 			}
 		}
 	}
-	if err := b.found(ctx); err != nil {
+	if err := b.bootstrap(ctx); err != nil {
 		return err
 	}
 	b.fed = b.world.Fed
@@ -324,8 +324,10 @@ func (u *uplink) RoundTrip(r *http.Request) (*http.Response, error) {
 // sum returns the report of all federations that ran, here or in the shares.
 func (t *tree) sum() *report.Report {
 	first := t.live[0].report()
-	rep := &report.Report{Schema: first.Schema, Engine: first.Engine, Scenario: first.Scenario, Seed: t.plan.Config.Seed, Machine: first.Machine, Settings: first.Settings,
-		VirtualSeconds: t.lasted.Seconds(), RefusedByGate: map[string]int{}, Tree: &report.Tree{Replayed: len(t.shares), Fork: t.fork}}
+	rep := &report.Report{
+		Schema: first.Schema, Engine: first.Engine, Scenario: first.Scenario, Seed: t.plan.Config.Seed, Machine: first.Machine, Settings: first.Settings,
+		VirtualSeconds: t.lasted.Seconds(), RefusedByGate: map[string]int{}, Tree: &report.Tree{Replayed: len(t.shares), Fork: t.fork},
+	}
 	for _, g := range gates() {
 		rep.RefusedByGate[g.name] = 0
 	}

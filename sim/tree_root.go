@@ -45,8 +45,8 @@ type hop struct {
 // reachRoot lets a thief fork a leaf, waits until all proofs have reached the root, and verifies a bundle of each region.
 func (t *tree) reachRoot(ctx context.Context) error {
 	root := t.all[0].world.Auditor
-	promised := func(name string) *promise {
-		p := &promise{name: name, auditor: root}
+	promised := func(name string) *invariantBase {
+		p := &invariantBase{name: name, auditor: root}
 		root.ofTree = append(root.ofTree, p)
 		return p
 	}
@@ -77,7 +77,7 @@ func (t *tree) reachRoot(ctx context.Context) error {
 }
 
 // await waits until holds returns true. If that takes longer than the plan allows, the promise is violated.
-func (t *tree) await(ctx context.Context, p *promise, what string, holds func() bool) error {
+func (t *tree) await(ctx context.Context, p *invariantBase, what string, holds func() bool) error {
 	for began := time.Now(); !holds(); {
 		if time.Since(began) > t.plan.Liveness {
 			p.violated("waited %v for %s%s", t.plan.Liveness, what, t.laggards())
@@ -143,7 +143,7 @@ func (b *branch) proofs() map[string][]timedProof {
 		}
 		return all
 	}
-	for _, c := range b.work.crews {
+	for _, c := range b.work.agentGroups {
 		if len(c.tally.acked) > 0 {
 			all[c.region] = c.tally.acked
 		}
@@ -188,7 +188,7 @@ func (h hop) include() (in certificate.Included, err error) {
 }
 
 // checkBundle makes the bundle of a chain, and verifies it with the root's document alone.
-func (t *tree) checkBundle(p *promise, hops []hop) error {
+func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
 	chain := make([]certificate.Included, len(hops))
 	for i, h := range hops {
 		var err error
@@ -227,7 +227,7 @@ func (b *branch) sendAnchor(ctx context.Context, from *testfed.Child, region str
 
 // forkLeaf lets a thief with all keys of a leaf rewrite the last anchored entry of a region. A quorum signs the fork, at the anchored size
 // and at a larger one. The parent must refuse both as forks, and then accept the true ledger.
-func (t *tree) forkLeaf(ctx context.Context, p *promise, b *branch) error {
+func (t *tree) forkLeaf(ctx context.Context, p *invariantBase, b *branch) error {
 	whole := func(region string) bool { // so no honest anchor can overtake the thief's
 		return slices.ContainsFunc(b.anchors[region], func(a anchored) bool { return a.size == b.world.Auditor.ledgerSize(region) })
 	}

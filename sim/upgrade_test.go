@@ -115,7 +115,7 @@ func TestRollingUpgrade(t *testing.T) {
 		w.upgradeRegion(t, "d")
 		last := w.submit(t, "a", 1)
 		w.attested(t, time.Minute, "a", last)
-		w.copied(t, time.Minute, "a", last)
+		w.mirrored(t, time.Minute, "a", last)
 		w.within(t, 3*time.Minute, "d to use the next version", func() bool { return w.uses("d", next) })
 	})
 }

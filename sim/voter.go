@@ -51,7 +51,7 @@ func executeOnDisk(dir string, doc *federation.Document, ledgers map[string][]se
 		if err != nil {
 			return 0, 0, err
 		}
-		replica, err := follow.OpenCopy(st, fsm.Config{Region: region, Own: doc})
+		replica, err := follow.OpenMirror(st, fsm.Config{Region: region, Own: doc})
 		if err != nil {
 			return 0, 0, err
 		}

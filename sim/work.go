@@ -17,8 +17,10 @@ const invitationTime = 100 * 365 * 24 * time.Hour
 
 // invite returns an invitation for a member.
 func (w *World) invite(n *Node) ([]byte, error) {
-	inv, err := p2p.SignInvitation(p2p.Invitation{Federation: w.Fed.Document.Name, Region: n.Region, Node: federation.Key(n.key.Public()),
-		ExpiresMillis: time.Now().Add(invitationTime).UnixMilli()}, w.Fed.Operators[n.Region])
+	inv, err := p2p.SignInvitation(p2p.Invitation{
+		Federation: w.Fed.Document.Name, Region: n.Region, Node: federation.Key(n.key.Public()),
+		ExpiresMillis: time.Now().Add(invitationTime).UnixMilli(),
+	}, w.Fed.Operators[n.Region])
 	return inv.Canonical(), err
 }
 
@@ -29,7 +31,7 @@ func (w *World) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
 	if err = refusal(o, err); err != nil {
 		return o.Receipt, fmt.Errorf("sim: submit at %s: %w", n.Name(), err)
 	}
-	if n.liar.Load() == nil {
+	if n.byzantine.Load() == nil {
 		w.Auditor.acknowledged(acknowledged{n.Region, o.Receipt.Index, o.Receipt.Digest})
 	}
 	return o.Receipt, nil

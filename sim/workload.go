@@ -44,14 +44,14 @@ type work struct {
 	wg          sync.WaitGroup // pending submissions
 	ahead       int            // calls of submit whose proofs were already sent with a chain
 
-	mu      sync.Mutex     // guards the fields below, and the crews
-	crews   []*crew        // of the regions that have work
-	sent    int            // proofs
-	bad     int            // of them
-	open    int            // pending submissions
-	second  time.Duration  // of the workload, in which the last proof was submitted
-	working map[*crew]bool // that received a proof in that second
-	atOnce  []int          // number of regions that received a proof, for each second with a proof
+	mu          sync.Mutex           // guards the fields below, and the crews
+	agentGroups []*agentGroup        // of the regions that have work
+	sent        int                  // proofs
+	bad         int                  // of them
+	open        int                  // pending submissions
+	second      time.Duration        // of the workload, in which the last proof was submitted
+	working     map[*agentGroup]bool // that received a proof in that second
+	atOnce      []int                // number of regions that received a proof, for each second with a proof
 }
 
 // tally counts the proofs of one region. Regions are counted apart, because any of them may turn out to be a liar.
@@ -87,9 +87,9 @@ func newWork(w *World, p Plan) *work {
 		return f.Fault.Name() == "clock-skew" && f.Fault.cfg.Delay.Abs() > clockErrorMax
 	})
 	for _, region := range w.names[:p.workers()] {
-		c := newCrew(w, region, p.proofs()/p.workers(), k.draw.Uint64())
+		c := newAgentGroup(w, region, p.proofs()/p.workers(), k.draw.Uint64())
 		c.tally.refused = map[string]int{}
-		k.crews = append(k.crews, c)
+		k.agentGroups = append(k.agentGroups, c)
 	}
 	return k
 }
@@ -97,8 +97,8 @@ func newWork(w *World, p Plan) *work {
 // prepare registers the agents and gives them licences. These proofs are not counted. Then all wall clocks leap forward, so that
 // the first proof of a region ends an epoch of its market.
 func (k *work) prepare(ctx context.Context) error {
-	errs := make([]error, len(k.crews))
-	for i, c := range k.crews {
+	errs := make([]error, len(k.agentGroups))
+	for i, c := range k.agentGroups {
 		k.wg.Go(func() { errs[i] = c.prepare(ctx) })
 	}
 	k.wg.Wait()
@@ -113,7 +113,7 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 		k.ahead--
 		return
 	}
-	c := k.crews[int(at/k.plan.turn())%len(k.crews)]
+	c := k.agentGroups[int(at/k.plan.turn())%len(k.agentGroups)]
 	up := k.world.runningIn(c.region)
 	if len(up) == 0 {
 		return
@@ -176,7 +176,7 @@ func (k *work) tradeEvery() int {
 }
 
 // next returns the job that sends a region's next request.
-func (k *work) next(c *crew) *job {
+func (k *work) next(c *agentGroup) *job {
 	if j := c.urgent.pop(); j != nil {
 		return j
 	}
@@ -202,7 +202,7 @@ func (k *work) next(c *crew) *job {
 func (k *work) answered(t *tally, n *Node, p *proof, submitted time.Time, o *submit.Decided) {
 	by := refusedBy(o)
 	switch {
-	case n.liar.Load() != nil:
+	case n.byzantine.Load() != nil:
 		t.proofs.Ignored++
 		return
 	case k.tooLate(p, o):
@@ -235,9 +235,9 @@ func (k *work) tooLate(p *proof, o *submit.Decided) bool {
 }
 
 // countRegion records that a region receives a proof.
-func (k *work) countRegion(c *crew, at time.Duration) {
+func (k *work) countRegion(c *agentGroup, at time.Duration) {
 	if second := at.Truncate(time.Second); k.working == nil || second != k.second {
-		k.second, k.working, k.atOnce = second, map[*crew]bool{}, append(k.atOnce, 0)
+		k.second, k.working, k.atOnce = second, map[*agentGroup]bool{}, append(k.atOnce, 0)
 	}
 	k.working[c], c.worked = true, true
 	k.atOnce[len(k.atOnce)-1] = len(k.working)
@@ -251,19 +251,19 @@ func (k *work) idle() bool {
 
 // worksIn reports whether a region has work.
 func (k *work) worksIn(region string) bool {
-	return slices.ContainsFunc(k.crews, func(c *crew) bool { return c.region == region })
+	return slices.ContainsFunc(k.agentGroups, func(c *agentGroup) bool { return c.region == region })
 }
 
-// crewsOf returns the crews of the regions that have lied, or those of the honest ones.
-func (k *work) crewsOf(liars bool) []*crew {
-	return slices.DeleteFunc(slices.Clone(k.crews), func(c *crew) bool { return k.world.lies(c.region) != liars })
+// agentGroupsOf returns the crews of the regions that have lied, or those of the honest ones.
+func (k *work) agentGroupsOf(liars bool) []*agentGroup {
+	return slices.DeleteFunc(slices.Clone(k.agentGroups), func(c *agentGroup) bool { return k.world.isByzantine(c.region) != liars })
 }
 
 // counts returns the proofs of the honest regions so far.
-func (k *work) counts() report.Proofs { return k.sum(k.crewsOf(false)) }
+func (k *work) counts() report.Proofs { return k.sum(k.agentGroupsOf(false)) }
 
 // sum adds up the proofs of some regions. A proof is attested if the newest certificate of its region covers its entry.
-func (k *work) sum(crews []*crew) (p report.Proofs) {
+func (k *work) sum(crews []*agentGroup) (p report.Proofs) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, c := range crews {
@@ -282,12 +282,12 @@ func (k *work) sum(crews []*crew) (p report.Proofs) {
 
 // addTo adds the workload's figures to a report. All submissions must have ended.
 func (k *work) addTo(r *report.Report) {
-	r.Proofs, r.LiarProofs, r.RefusedByGate = k.counts(), k.sum(k.crewsOf(true)), map[string]int{}
+	r.Proofs, r.ByzantineProofs, r.RefusedByGate = k.counts(), k.sum(k.agentGroupsOf(true)), map[string]int{}
 	for _, g := range gates() {
 		r.RefusedByGate[g.name] = 0
 	}
 	passed := 0
-	for _, c := range k.crewsOf(false) {
+	for _, c := range k.agentGroupsOf(false) {
 		r.FateJudged, passed = r.FateJudged+c.tally.judged, passed+c.tally.passed
 		for gate, n := range c.tally.refused {
 			r.RefusedByGate[gate] += n
@@ -296,7 +296,7 @@ func (k *work) addTo(r *report.Report) {
 	if r.FateJudged > 0 {
 		r.FatePassRate = new(float64(passed) / float64(r.FateJudged))
 	}
-	for _, c := range k.crews {
+	for _, c := range k.agentGroups {
 		if c.worked {
 			r.Working.Regions++
 		}
@@ -309,9 +309,9 @@ func (k *work) addTo(r *report.Report) {
 // gini returns the highest Gini coefficient among the markets of honest regions that have accepted a proof of the workload, or
 // nil if there is none.
 func (k *work) gini() (highest *float64, err error) {
-	for _, c := range k.crews {
+	for _, c := range k.agentGroups {
 		leader := k.world.Leader(c.region)
-		if c.recent == nil || leader == nil || k.world.lies(c.region) {
+		if c.recent == nil || leader == nil || k.world.isByzantine(c.region) {
 			continue
 		}
 		err = errors.Join(err, leader.read(func(v *fsm.View) error {

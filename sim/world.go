@@ -57,9 +57,11 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	w = &World{cfg: cfg, memo: newMemo(), metrics: instrument.NewShared(), regions: make(map[string][]*Node),
+	w = &World{
+		cfg: cfg, memo: newMemo(), metrics: instrument.NewShared(), regions: make(map[string][]*Node),
 		agents: make(map[string]*testfed.Sender), operators: make(map[string]*testfed.Sender),
-		partitions: make(map[string]func(from, to *Node) bool), impairments: make(map[string]impairmentRule)}
+		partitions: make(map[string]func(from, to *Node) bool), impairments: make(map[string]impairmentRule),
+	}
 	w.Fed = cfg.federation(cfg.Change)
 	if w.Fed.Document, err = federation.Parse(w.Fed.Document.Canonical()); err != nil {
 		return nil, err
@@ -144,15 +146,17 @@ func (w *World) node(id peer.ID) *Node {
 }
 
 func (w *World) add(region string, index int, votes bool, key *pci.PrivateKey) error {
-	n := &Node{Region: region, Index: index, Votes: votes, world: w, key: key, disk: newDisk(), document: w.Fed.Document,
-		dir: filepath.Join(w.cfg.Dir, fmt.Sprintf("%s-%d", region, index+1))}
+	n := &Node{
+		Region: region, Index: index, Votes: votes, world: w, key: key, disk: newDisk(), document: w.Fed.Document,
+		dir: filepath.Join(w.cfg.Dir, fmt.Sprintf("%s-%d", region, index+1)),
+	}
 	if err := os.MkdirAll(n.dir, 0o700); err != nil {
 		return err
 	}
 	n.ID = p2p.PeerID(key.Public())
 	w.byID.Store(n.ID, n)
 	w.regions[region] = append(w.regions[region], n)
-	return n.found()
+	return n.bootstrap()
 }
 
 // Close stops every node and waits for it.

@@ -25,8 +25,8 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 		return relay.ExitBlocked // a hook with wrong options must not let calls run
 	}
 	// If a hook does not answer in time, the CLI runs the call. So block it before that.
-	late := time.AfterFunc(relay.AnswerWithin, func() {
-		os.Exit(block(errOut, fmt.Errorf("no answer within %v", relay.AnswerWithin)))
+	late := time.AfterFunc(relay.AnswerTimeout, func() {
+		os.Exit(block(errOut, fmt.Errorf("no answer within %v", relay.AnswerTimeout)))
 	})
 	defer late.Stop()
 	event, err := io.ReadAll(io.LimitReader(in, relay.EventBytesMax+1)) // one more byte shows that the event is too long

@@ -54,7 +54,7 @@ func (s *settings) once(cmd *cobra.Command) (*report.Report, error) {
 	})
 	defer dog.Stop()
 	profiles := &measure.Profiles{Prefix: s.profile}
-	if err := profiles.Saw(sim.PhaseFound); err != nil {
+	if err := profiles.Saw(sim.PhaseBootstrap); err != nil {
 		return nil, err
 	}
 	rep, err := sim.Simulate(cmd.Context(), plan, func(p sim.Progress) {
@@ -110,7 +110,7 @@ func (b *bar) show(p sim.Progress) {
 // doing says what a run does in its current phase.
 func doing(p sim.Progress) string {
 	switch p.Phase {
-	case sim.PhaseFound:
+	case sim.PhaseBootstrap:
 		if p.NodesUp < p.Nodes {
 			return fmt.Sprintf("%d of %d nodes have started", p.NodesUp, p.Nodes)
 		}

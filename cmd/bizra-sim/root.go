@@ -51,7 +51,8 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 
 func newRootCommand() *cobra.Command {
 	s := &settings{}
-	root := &cobra.Command{Use: "bizra-sim", Short: "Simulate a whole federation in one process",
+	root := &cobra.Command{
+		Use: "bizra-sim", Short: "Simulate a whole federation in one process",
 		Long: `bizra-sim runs the real nodes of a federation in one process and in virtual time, with the latencies
 between 33 cloud regions. Agents run whole sessions under the default constitution: each step passes the rules,
 FATE and a budget, and tool calls use licences from the region's market. One proof in twenty is made to fail one gate.
@@ -76,9 +77,10 @@ Ctrl-C stops the run and prints what there is. Press it again to exit at once.`,
   bizra-sim scale --nodes 8e9                  # the tree for that many devices, and its costs
   bizra-sim yardsticks                         # compares full-size runs with their limits`,
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return s.simulate(cmd) }}
+		RunE: func(cmd *cobra.Command, _ []string) error { return s.simulate(cmd) },
+	}
 	s.flags(root)
-	root.AddCommand(newScaleCommand(), newYardsticksCommand(), newScenariosCommand())
+	root.AddCommand(newScaleCommand(), newBenchmarksCommand(), newScenariosCommand())
 	root.SilenceUsage, root.SilenceErrors = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok && errors.Is(err, strconv.ErrSyntax) {

@@ -20,14 +20,15 @@ import (
 
 const (
 	approveForMax = 30 * 24 * time.Hour
-	reachWithin   = 5 * time.Second
+	reachTimeout  = 5 * time.Second
 )
 
 func newApprovalsCommand() *cobra.Command {
-	c := &cobra.Command{Use: "approvals", Short: "List the calls that wait for your approval", Args: takes(), Example: "  bizra approvals\n  bizra approvals --always",
+	c := &cobra.Command{
+		Use: "approvals", Short: "List the calls that wait for your approval", Args: takes(), Example: "  bizra approvals\n  bizra approvals --always",
 		RunE: withHome(func(cmd *cobra.Command, h *govern.Governor, _ []string) error {
 			if boolFlag(cmd, "always") {
-				return listStanding(cmd, h)
+				return listStandingApprovals(cmd, h)
 			}
 			all := h.WaitingCalls()
 			if len(all) == 0 {
@@ -47,12 +48,13 @@ func newApprovalsCommand() *cobra.Command {
 				t.fit(terminalWidth(cmd.OutOrStdout()))
 				fmt.Fprint(w, t.text())
 			})
-		})}
+		}),
+	}
 	c.Flags().Bool("always", false, "list the standing approvals instead")
 	return c
 }
 
-func listStanding(cmd *cobra.Command, h *govern.Governor) error {
+func listStandingApprovals(cmd *cobra.Command, h *govern.Governor) error {
 	all, err := h.StandingApprovals(cmd.Context())
 	if err != nil {
 		return err
@@ -100,7 +102,8 @@ func ageOf(w *govern.ApprovalRequest) string {
 }
 
 func newApproveCommand() *cobra.Command {
-	c := &cobra.Command{Use: "approve ID|RULE", Short: "Let an agent make a call that waits for you", Args: takes("an id from `bizra approvals`"),
+	c := &cobra.Command{
+		Use: "approve ID|RULE", Short: "Let an agent make a call that waits for you", Args: takes("an id from `bizra approvals`"),
 		Long: `approve shows a call that a rule holds back, and signs your approval with your approver key. The agent can then repeat
 the call: once within an hour, or with --for any number of times until then.
 
@@ -121,7 +124,8 @@ that the SSH agent asks you each time.`,
 				return fmt.Errorf("%w\nIf that is the digest of a federation document, use `bizra federation approve %s`", err, args[0])
 			}
 			return err
-		}}
+		},
+	}
 	restrict(c, "for", c.Flags().Duration("for", 0, "approve every repetition of the call for this long"), fmt.Sprintf("it must be above 0 and at most %v", approveForMax), between(0, approveForMax))
 	c.Flags().Bool("deny", false, "deny the call, or end its approval")
 	c.Flags().Bool("always", false, "approve every call in this project that only this rule asks about")

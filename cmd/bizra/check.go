@@ -16,7 +16,8 @@ import (
 )
 
 func newCheckCommand() *cobra.Command {
-	c := &cobra.Command{Use: "check COMMAND", Short: "Show what bizra would decide about a command of an agent", Args: takes("one shell command, in quotes"),
+	c := &cobra.Command{
+		Use: "check COMMAND", Short: "Show what bizra would decide about a command of an agent", Args: takes("one shell command, in quotes"),
 		Long: `check shows what a shell command would do, and whether bizra would let an agent run it in this folder.
 It runs nothing and records nothing.
 
@@ -24,7 +25,8 @@ Exit codes: 0 allowed, 3 stopped, or a person must decide.`,
 		Example: `  bizra check 'rm -rf ~/Documents'
   bizra check 'git push --force origin main'
   bizra check --constitution policy.yaml 'dropdb shop'`,
-		RunE: runCheck}
+		RunE: runCheck,
+	}
 	c.Flags().String("constitution", "", "constitution to use (file; default: the one in force)")
 	c.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		return usagef("%w; put the command that you want to check in quotes, as in: bizra check 'git push --force'", err)
@@ -47,7 +49,7 @@ func runCheck(cmd *cobra.Command, args []string) error {
 	own, _ := relay.HomeDir() // without one, the guard knows only ~/.bizra
 	j := govern.NewJudge(policy).CheckCommand(args[0], folder, own)
 	err = show(cmd, struct {
-		Decision effect.Decision `json:"decision"`
+		Decision effect.Verdict  `json:"decision"`
 		Rule     string          `json:"rule"`
 		Message  string          `json:"message,omitempty"`
 		Part     string          `json:"part,omitempty"`

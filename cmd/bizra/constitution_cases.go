@@ -16,7 +16,8 @@ import (
 )
 
 func newConstitutionTestCommand() *cobra.Command {
-	c := &cobra.Command{Use: "test FILE|- --cases DIR", Short: "Test a constitution with a folder of cases", Args: takes("a constitution"),
+	c := &cobra.Command{
+		Use: "test FILE|- --cases DIR", Short: "Test a constitution with a folder of cases", Args: takes("a constitution"),
 		Long: `test decides about every case in the files *.yaml and *.yml below DIR. It lists the cases with an unexpected decision. It also
 lists the rules that decided no case, because no case would fail if you removed them. Each file has a list of cases:
 
@@ -29,7 +30,8 @@ lists the rules that decided no case, because no case would fail if you removed 
 The exit code is 1 if a decision is not the expected one.`,
 		Example: `  bizra constitution test policy.yaml --cases cases/
   bizra constitution default | bizra constitution test - --cases fsm/constitution/testdata/cases --json`,
-		RunE: runConstitutionTest}
+		RunE: runConstitutionTest,
+	}
 	neededFlag(c, "cases", "folder with the cases", "name the folder with the cases")
 	return c
 }
@@ -43,13 +45,13 @@ type caseReport struct {
 }
 
 type failedCase struct {
-	File    string          `json:"file"`
-	Line    int             `json:"line"`
-	Name    string          `json:"name"`
-	Expect  effect.Decision `json:"expect"`
-	Decided effect.Decision `json:"decided"`
-	Rule    string          `json:"rule,omitempty"` // rule that decided
-	Message string          `json:"message"`
+	File    string         `json:"file"`
+	Line    int            `json:"line"`
+	Name    string         `json:"name"`
+	Expect  effect.Verdict `json:"expect"`
+	Decided effect.Verdict `json:"decided"`
+	Rule    string         `json:"rule,omitempty"` // rule that decided
+	Message string         `json:"message"`
 }
 
 func runConstitutionTest(cmd *cobra.Command, args []string) error {
@@ -71,7 +73,7 @@ func runConstitutionTest(cmd *cobra.Command, args []string) error {
 	report.OK = ok
 	for _, r := range results {
 		if !r.OK {
-			report.Failed = append(report.Failed, failedCase{r.Case.File, r.Case.Line, r.Case.Name, r.Case.Expect, r.Verdict.Decision, r.Rule, r.String()})
+			report.Failed = append(report.Failed, failedCase{r.Case.File, r.Case.Line, r.Case.Name, r.Case.Expect, r.Decision.Verdict, r.Rule, r.String()})
 		}
 	}
 	if len(report.UnusedRules) > 0 {

@@ -18,7 +18,8 @@ import (
 )
 
 func newConstitutionExplainCommand() *cobra.Command {
-	c := &cobra.Command{Use: "explain FILE|- PROOF", Short: "Show what a constitution decides about a proof, and what would pass",
+	c := &cobra.Command{
+		Use: "explain FILE|- PROOF", Short: "Show what a constitution decides about a proof, and what would pass",
 		Args: takes("a constitution", "a proof"),
 		Long: `explain judges a signed envelope, or a bare payload {"action": …, "data": {…}} with the claims of --ihsan and --snr. It shows the
 claimed scores, the policy hash, the rule that matches an effect of the proof, and the four scores, and says what
@@ -31,23 +32,24 @@ The exit code is 3 if the constitution refuses the proof.`,
 		Example: `  bizra constitution explain policy.yaml proof.json
   bizra constitution explain policy.yaml payload.json --snr 0.97 --json
   bizra submit --sign-only --key agent.key steps.ndjson | head -1 | bizra constitution explain policy.yaml -`,
-		RunE: runConstitutionExplain}
+		RunE: runConstitutionExplain,
+	}
 	addScoreFlags(c)
 	return c
 }
 
-// shownVerdict is the verdict in the output of --json.
-type shownVerdict struct {
-	Passed     bool             `json:"passed"`
-	Decision   gate.Decision    `json:"decided_by"`
-	Reason     string           `json:"reason,omitempty"` // why the rules refuse it
-	Ruling     *client.Ruling   `json:"ruling,omitempty"`
-	PolicyHash string           `json:"policy_hash"`
-	HashOK     bool             `json:"policy_hash_fits"`
-	Ihsan      gate.Threshold   `json:"ihsan_score"`
-	SNR        gate.Threshold   `json:"snr_score"`
-	Fate       *fate.Assessment `json:"fate,omitempty"`
-	ToPass     []string         `json:"to_pass"`
+// shownDecision is the verdict in the output of --json.
+type shownDecision struct {
+	Passed     bool                 `json:"passed"`
+	DecidedBy  gate.DecidedBy       `json:"decided_by"`
+	Reason     string               `json:"reason,omitempty"` // why the rules refuse it
+	Ruling     *client.RuleDecision `json:"ruling,omitempty"`
+	PolicyHash string               `json:"policy_hash"`
+	HashOK     bool                 `json:"policy_hash_fits"`
+	Ihsan      gate.Threshold       `json:"ihsan_score"`
+	SNR        gate.Threshold       `json:"snr_score"`
+	Fate       *fate.ScoreDecision  `json:"fate,omitempty"`
+	ToPass     []string             `json:"to_pass"`
 }
 
 func runConstitutionExplain(cmd *cobra.Command, args []string) error {
@@ -66,11 +68,11 @@ func runConstitutionExplain(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return fmt.Errorf("%s would be %w before the constitution applies: %w", args[1], errRefused, err)
 	}
-	shown := shownVerdict{Passed: v.Passed(), Decision: v.Decision, PolicyHash: v.PolicyHash, HashOK: !v.HashDiffers, Ihsan: v.Ihsan, SNR: v.SNR, ToPass: v.ToPass()}
+	shown := shownDecision{Passed: v.Passed(), DecidedBy: v.DecidedBy, PolicyHash: v.PolicyHash, HashOK: !v.HashDiffers, Ihsan: v.Ihsan, SNR: v.SNR, ToPass: v.ToPass()}
 	if v.Step != nil {
-		shown.Reason, shown.Ruling, shown.Fate = v.Step.Reason, v.Step.Ruling, &v.Step.Scores
+		shown.Reason, shown.Ruling, shown.Fate = v.Step.Reason, v.Step.RuleDecision, &v.Step.Scores
 	}
-	if err := show(cmd, shown, func(w io.Writer) { writeVerdict(w, &v, claims, law.Spending) }); err != nil {
+	if err := show(cmd, shown, func(w io.Writer) { writeDecision(w, &v, claims, law.Spending) }); err != nil {
 		return err
 	}
 	if !v.Passed() {
@@ -95,20 +97,20 @@ func readProof(cmd *cobra.Command, path string) (action string, data pci.Value, 
 	return action, data, claims, err
 }
 
-func decider(v *gate.Verdict) string {
+func decider(v *gate.Decision) string {
 	switch {
-	case v.Decision == gate.ByRule && v.Step.Ruling != nil:
-		return "rule " + v.Step.Ruling.Rule
-	case v.Decision == gate.ByRule:
+	case v.DecidedBy == gate.ByRule && v.Step.RuleDecision != nil:
+		return "rule " + v.Step.RuleDecision.Rule
+	case v.DecidedBy == gate.ByRule:
 		return v.Step.Reason
-	case v.Decision == gate.ByScores:
+	case v.DecidedBy == gate.ByScores:
 		return fmt.Sprintf("the scores, of which %v is the weakest", v.Step.Scores.Weakest)
 	default:
-		return string(v.Decision)
+		return string(v.DecidedBy)
 	}
 }
 
-func writeVerdict(w io.Writer, v *gate.Verdict, claims gate.Claims, limits budget.Limits) {
+func writeDecision(w io.Writer, v *gate.Decision, claims gate.Claims, limits budget.Limits) {
 	mark := func(passed bool) string {
 		if passed {
 			return "passes"
@@ -141,9 +143,9 @@ func writeVerdict(w io.Writer, v *gate.Verdict, claims gate.Claims, limits budge
 	}
 }
 
-func writeStep(w io.Writer, v *fsm.StepVerdict, mark func(bool) string) {
-	if r := v.Ruling; r != nil && r.Rule != "" {
-		fmt.Fprintf(w, "rules        %s matches %q and decides %s: %s\n", r.Rule, r.Effect, r.Decision, mark(v.Reason == ""))
+func writeStep(w io.Writer, v *fsm.StepDecision, mark func(bool) string) {
+	if r := v.RuleDecision; r != nil && r.Rule != "" {
+		fmt.Fprintf(w, "rules        %s matches %q and decides %s: %s\n", r.Rule, r.Effect, r.Verdict, mark(v.Reason == ""))
 	} else {
 		fmt.Fprintf(w, "rules        none matches: %s\n", mark(v.Reason == ""))
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/service/userdir"
 )
 
-// doctorWithin limits the comparison of the log with the ledger.
-const doctorWithin = 5 * time.Minute
+// doctorTimeout limits the comparison of the log with the ledger.
+const doctorTimeout = 5 * time.Minute
 
 // The checks of agent CLIs report in the same form as those of a node.
 type finding = nodedoctor.Finding
@@ -25,7 +25,8 @@ type finding = nodedoctor.Finding
 const stateOK, stateWarning, stateFault = nodedoctor.OK, nodedoctor.Warning, nodedoctor.Fault
 
 func newDoctorCommand() *cobra.Command {
-	c := &cobra.Command{Use: "doctor [FOLDER]...", Short: "Find out why agents are not guarded in a folder, or what is wrong with a node", Args: cobra.ArbitraryArgs,
+	c := &cobra.Command{
+		Use: "doctor [FOLDER]...", Short: "Find out why agents are not guarded in a folder, or what is wrong with a node", Args: cobra.ArbitraryArgs,
 		Long: `doctor starts each of your agent CLIs in the folder, with your own settings, and lets it call a command that does
 nothing. If bizra's hook denies that command, the CLI is governed there. This needs no model and no network, because a
 server on this machine replaces the model. Your other hooks run too. If a CLI does not start, doctor reads its settings
@@ -51,7 +52,8 @@ The exit code is 1 if something does not work, and 0 if there are only warnings 
 				return err
 			}
 			return report(cmd, findings)
-		}}
+		},
+	}
 	c.Flags().StringSlice("cli", nil, "check only these: "+agentcli.Names())
 	c.Flags().String("config", "", "check the node with this configuration file")
 	c.Flags().String("home", "", "check the node with this home")
@@ -104,7 +106,7 @@ func checkFolders(cmd *cobra.Command, folders []string) (findings []finding, err
 	}
 	names := listFlag(cmd, "cli")
 	checks, err := install.CheckFolders(cmd.Context(), installFor(cmd, dir), names, folders, func(cli, folder string) {
-		note(cmd, "checking %s in %s; this can take up to %.0f s", cli, visible(words.Tilde(folder)), doctor.SessionWithin.Seconds())
+		note(cmd, "checking %s in %s; this can take up to %.0f s", cli, visible(words.Tilde(folder)), doctor.SessionTimeout.Seconds())
 	})
 	if err != nil {
 		return nil, err
@@ -122,7 +124,7 @@ func checkFolders(cmd *cobra.Command, folders []string) (findings []finding, err
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := patiently(cmd, doctorWithin)
+	ctx, cancel := patiently(cmd, doctorTimeout)
 	defer cancel()
 	return append(findings, checkLog(ctx, g)), nil
 }

@@ -14,7 +14,8 @@ import (
 )
 
 func newFederationExtendCommand() *cobra.Command {
-	c := &cobra.Command{Use: "extend FILE --region NAME --out DIR", Short: "Create a region that will join a federation", Args: takes("the federation document in force"),
+	c := &cobra.Command{
+		Use: "extend FILE --region NAME --out DIR", Short: "Create a region that will join a federation", Args: takes("the federation document in force"),
 		Long: `extend writes to a new folder what a region needs to join a federation: the next version of the federation document with
 the region in it, a home for each of its voters, and its operator key. Nobody outside the region needs its keys.
 
@@ -24,9 +25,10 @@ With --replace, the new region replaces the one of the same name, and begins a n
 most of its disks, because the other regions count the replaced region as faulty.`,
 		Example: `  bizra federation extend federation.json --region ap --voters 3 --out ap --address ap-1=/dns4/ap1.example.org/tcp/4420
   bizra federation propose ap/federation.json --operator-key operators/eu.key   # an operator of another region`,
-		RunE: runFederationExtend}
+		RunE: runFederationExtend,
+	}
 	neededFlag(c, "region", "name of the new region: a-z, 0-9, '.' and '-'", "name the new region")
-	addFoundingFlags(c, "voters of the region: 1, 3 or 5")
+	addBootstrapFlags(c, "voters of the region: 1, 3 or 5")
 	c.Flags().Bool("replace", false, "replace the region of this name")
 	return c
 }

@@ -19,7 +19,8 @@ import (
 )
 
 func newFederationNewCommand() *cobra.Command {
-	c := &cobra.Command{Use: "new --name NAME --regions A,B,… --out DIR", Short: "Create a federation: its document, its keys, and a home for each node", Args: takes(),
+	c := &cobra.Command{
+		Use: "new --name NAME --regions A,B,… --out DIR", Short: "Create a federation: its document, its keys, and a home for each node", Args: takes(),
 		Long: `new writes to a new folder:
 
   federation.json        the federation document, which is public
@@ -30,18 +31,19 @@ func newFederationNewCommand() *cobra.Command {
   bizra federation new --name agents --regions eu,us,ap,af --voters 3 --out agents \
       --address eu-1=/dns4/eu1.example.org/tcp/4420 --address eu-2=/dns4/eu2.example.org/tcp/4420
   bizra federation new --name demo --regions eu --operators 3 --operators-needed 2 --out demo`,
-		RunE: runFederationNew}
+		RunE: runFederationNew,
+	}
 	neededFlag(c, "name", "name of the federation: a-z, 0-9, '.' and '-'", "name the federation")
 	c.Flags().StringSlice("regions", nil, "names of the regions")
-	addFoundingFlags(c, "voters of each region: 1, 3 or 5")
+	addBootstrapFlags(c, "voters of each region: 1, 3 or 5")
 	c.Flags().String("constitution", "", "`file` of the constitution in YAML; without it the default one")
 	c.Flags().Bool("open-registration", false, "register unknown agents with their first accepted proof, whatever the constitution says; only for demonstrations")
 	addMarketFlags(c)
 	return c
 }
 
-// addFoundingFlags adds the flags of a command that creates regions.
-func addFoundingFlags(c *cobra.Command, votersUsage string) {
+// addBootstrapFlags adds the flags of a command that creates regions.
+func addBootstrapFlags(c *cobra.Command, votersUsage string) {
 	addVotersFlag(c, votersUsage)
 	c.Flags().Int("operators", 1, "number of operators of each region; each gets a key")
 	c.Flags().Int("operators-needed", 1, "how many operators of a region must sign a change of its document or voters")
@@ -53,7 +55,7 @@ func addVotersFlag(c *cobra.Command, usage string) {
 	restrict(c, "voters", c.Flags().Int("voters", 3, usage), "a region starts with 1, 3 or 5 voters", oneOf(1, 3, 5))
 }
 
-// shapeOf reads the flags of [addFoundingFlags].
+// shapeOf reads the flags of [addBootstrapFlags].
 func shapeOf(cmd *cobra.Command) (found.Shape, error) {
 	shape := found.Shape{Voters: intFlag(cmd, "voters"), Operators: intFlag(cmd, "operators"), OperatorsNeeded: intFlag(cmd, "operators-needed"), Recovery: true, Addresses: map[string][]string{}}
 	if shape.OperatorsNeeded < 1 || shape.OperatorsNeeded > shape.Operators || shape.Operators > federation.OperatorsMax {

@@ -17,7 +17,8 @@ import (
 )
 
 func newFederationProposeCommand() *cobra.Command {
-	c := &cobra.Command{Use: "propose FILE --operator-key FILE", Short: "Propose the next version of the federation document", Args: takes("the federation document that `bizra federation amend` wrote"),
+	c := &cobra.Command{
+		Use: "propose FILE --operator-key FILE", Short: "Propose the next version of the federation document", Args: takes("the federation document that `bizra federation amend` wrote"),
 		Long: `propose submits the next version of the federation document, signed by an operator of your region. "bizra federation
 amend" writes one.
 
@@ -31,7 +32,8 @@ Once the document is in force, proofs that were signed under the old policy hash
 cannot withdraw a document: amend it and propose the next version.`,
 		Example: `  bizra federation amend federation.json --constitution policy.yaml --out federation-2.json
   bizra federation propose federation-2.json --operator-key operators/eu.key`,
-		RunE: runFederationPropose}
+		RunE: runFederationPropose,
+	}
 	addChangeFlags(c)
 	return c
 }
@@ -75,7 +77,7 @@ func runFederationPropose(cmd *cobra.Command, args []string) error {
 
 // showChanges prints what a document changes.
 func showChanges(cmd *cobra.Command, c *client.Client, was, next *federation.Document) {
-	note(cmd, "%s", strings.Join(append(operate.RegionChanges(was, next, operate.CopiedEntries(cmd.Context(), c)), operate.ConstitutionChanges(was, next)), "\n"))
+	note(cmd, "%s", strings.Join(append(operate.RegionChanges(was, next, operate.MirroredEntries(cmd.Context(), c)), operate.ConstitutionChanges(was, next)), "\n"))
 }
 
 // dialForDocument connects to a node and returns the federation document of its region.
@@ -109,13 +111,15 @@ func propose(cmd *cobra.Command, c *client.Client, was, next *federation.Documen
 }
 
 func newFederationApproveCommand() *cobra.Command {
-	c := &cobra.Command{Use: "approve DIGEST --operator-key FILE", Short: "Approve a federation document that another region proposed", Args: takes("the digest of a document"),
+	c := &cobra.Command{
+		Use: "approve DIGEST --operator-key FILE", Short: "Approve a federation document that another region proposed", Args: takes("the digest of a document"),
 		Long: `approve shows what a proposed federation document changes, asks you, and approves it for your region. "bizra federation status"
 lists the proposals. The first digits of a digest are enough if you read the changes. With --yes, give the whole digest: somebody
 could propose another document with the same first digits. If an operator approves several documents, the newest approval counts.`,
 		Example: `  bizra federation status
   bizra federation approve 81ab03f2 --operator-key operators/us.key`,
-		RunE: runFederationApprove}
+		RunE: runFederationApprove,
+	}
 	addChangeFlags(c)
 	c.Flags().Bool("yes", false, "approve without asking")
 	return c
@@ -151,7 +155,8 @@ func runFederationApprove(cmd *cobra.Command, args []string) error {
 }
 
 func newFederationStatusCommand() *cobra.Command {
-	c := &cobra.Command{Use: "status", Short: "Show proposed federation documents, and the progress of their adoption", Args: takes(),
+	c := &cobra.Command{
+		Use: "status", Short: "Show proposed federation documents, and the progress of their adoption", Args: takes(),
 		Long: `status shows which version of the federation document each region uses, which documents operators have proposed, and whose approval
 is missing. If a region cannot be reached, status says why. Such a region delays a change only if the others are too few.`,
 		Example: "  bizra federation status",
@@ -172,7 +177,8 @@ is missing. If a region cannot be reached, status says why. Such a region delays
 				return showf(cmd, st, "Region %s is no longer a part of the federation: version %d of the document removed or replaced it.\n", own.Region, ended)
 			}
 			return show(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, c, was, st) })
-		}}
+		},
+	}
 	addNodeFlag(c)
 	return c
 }
@@ -182,7 +188,7 @@ func writeFederationStatus(ctx context.Context, w io.Writer, c *client.Client, w
 	if len(st.Proposals) == 0 {
 		fmt.Fprintln(w, "\nThis node knows no proposed document. A new one of another region arrives within seconds. `bizra federation amend` writes one.")
 	}
-	copied := operate.CopiedEntries(ctx, c)
+	copied := operate.MirroredEntries(ctx, c)
 	for i := range st.Proposals {
 		next, _ := operate.Document(ctx, c, st.Proposals[i].Digest) // this node may not have the text yet
 		writeProposal(w, &st.Proposals[i], was, next, copied)

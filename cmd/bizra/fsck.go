@@ -12,11 +12,13 @@ import (
 )
 
 func newFsckCommand() *cobra.Command {
-	c := &cobra.Command{Use: "fsck --home DIR", Short: "Check the disk of a stopped node: execute every entry again and compare", Args: takes(),
+	c := &cobra.Command{
+		Use: "fsck --home DIR", Short: "Check the disk of a stopped node: execute every entry again and compare", Args: takes(),
 		Long: `fsck checks the hashes and indexes of the ledger. It also executes every entry again, and compares the root, the state, every session
 and every seal with the disk. It changes nothing. Stop the node first.`,
 		Example: "  bizra fsck --home demo/eu-1\n  bizra fsck --home demo/eu-1 --copy us",
-		RunE:    runFsck}
+		RunE:    runFsck,
+	}
 	neededFlag(c, "home", "the node's home", "name the node's home")
 	c.Flags().String("copy", "", "check the copy of this other region's ledger instead of the node's own")
 	c.Flags().String("scratch", "", "folder for temporary files (default: that of the system)")
@@ -32,7 +34,7 @@ func runFsck(cmd *cobra.Command, _ []string) (err error) {
 	if region == "" {
 		report, err = offline.Fsck(cmd.Context(), home, scratch, progress)
 	} else {
-		report, err = offline.FsckCopy(cmd.Context(), home, region, scratch, progress)
+		report, err = offline.FsckMirror(cmd.Context(), home, region, scratch, progress)
 	}
 	bar.done()
 	if err != nil {

@@ -17,7 +17,8 @@ import (
 )
 
 func newOpenCommand() *cobra.Command {
-	c := &cobra.Command{Use: "open", Short: "Show in a browser what agents did, and decide about calls that wait", Args: takes(),
+	c := &cobra.Command{
+		Use: "open", Short: "Show in a browser what agents did, and decide about calls that wait", Args: takes(),
 		Long: `open serves the pages of bizra to a browser on this machine until you stop it. They show what your agents did, the calls that wait
 for you, and problems of the record.
 
@@ -26,7 +27,8 @@ The address works only once, so that nobody else can use it. For another browser
 With --node or $BIZRA_NODE, the pages show the calls of all agents of a region. If the region requires a reader key, name yours with --reader-key.`,
 		Example: `  bizra open
   bizra open --node http://10.0.0.7:8420 --reader-key reader.key`,
-		RunE: runOpen}
+		RunE: runOpen,
+	}
 	addNodeFlag(c)
 	c.Flags().String("reader-key", "", "reader key (file) for the calls of a region")
 	c.Flags().Uint16("port", 0, "port on 127.0.0.1 (0: any)")
@@ -78,7 +80,7 @@ func servePages(cmd *cobra.Command, cfg page.Config) error {
 // pageClient configures a client with short timeouts, so that pages load quickly.
 func pageClient(nodes []string) client.Config {
 	retriesMax := cmp.Or(len(nodes)-1, -1) // each node is asked once; 0 would mean the default
-	return client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: true, AttemptTimeout: reachWithin, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)}
+	return client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: true, AttemptTimeout: reachTimeout, UserAgent: userAgent(), Token: os.Getenv(tokenVariable)}
 }
 
 // offer prints the address, and opens it in a browser if there is one.

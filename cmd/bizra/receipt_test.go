@@ -22,7 +22,7 @@ func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	scored := results.Details{Fate: &fate.Assessment{Scores: fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.95}, Composite: 0.9499999999999998, Threshold: 0.95}}
+	scored := results.Details{Fate: &fate.ScoreDecision{Scores: fate.Scores{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 0.95}, Composite: 0.9499999999999998, Threshold: 0.95}}
 	for _, c := range []struct {
 		receipt client.Receipt
 		gates   string

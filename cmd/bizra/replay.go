@@ -21,7 +21,8 @@ import (
 )
 
 func newReplayCommand() *cobra.Command {
-	c := &cobra.Command{Use: "replay [FILE...]", Short: "Show what the guard would have done in your past sessions", Args: cobra.ArbitraryArgs,
+	c := &cobra.Command{
+		Use: "replay [FILE...]", Short: "Show what the guard would have done in your past sessions", Args: cobra.ArbitraryArgs,
 		Long: `replay reads the transcripts of Claude Code and Codex, and counts the tool calls that the guard would have denied or
 asked about. It runs nothing, records nothing and sends nothing. It works before "bizra up".
 
@@ -34,7 +35,8 @@ Credentials in the output are masked.`,
   bizra replay --list                              # every question and denial
   bizra replay --constitution policy.yaml          # try other rules
   bizra replay --json --folder shop old/*.jsonl    # transcripts of another machine`,
-		RunE: runReplay}
+		RunE: runReplay,
+	}
 	c.Flags().String("folder", "", "judge the transcripts as if their project were in this folder")
 	c.Flags().Bool("list", false, "list every question and denial, with its whole command")
 	c.Flags().String("constitution", "", "constitution to use (file; default: the one in force)")
@@ -93,7 +95,7 @@ func writeReplay(w io.Writer, r *hook.Report) {
 		fmt.Fprintln(w, "\nNo tool call was found. Without files, replay looks in ~/.claude and ~/.codex. To name transcripts: bizra replay FILE...")
 	}
 	for _, rule := range r.Rules {
-		fmt.Fprintf(w, "\n%s: %s %s\n", rule.Rule, map[effect.Decision]string{effect.Ask: "asked", effect.Deny: "denied"}[rule.Decision], rate(rule.Count))
+		fmt.Fprintf(w, "\n%s: %s %s\n", rule.Rule, map[effect.Verdict]string{effect.Ask: "asked", effect.Deny: "denied"}[rule.Verdict], rate(rule.Count))
 		for _, e := range rule.Examples {
 			fmt.Fprintf(w, "  %s\n    %s in %s, %.10s\n", visible(cmp.Or(e.Part, e.Command)), visible(e.Tool), visible(words.Tilde(e.Folder)), visible(e.Time))
 		}
@@ -106,7 +108,7 @@ func writeReplay(w io.Writer, r *hook.Report) {
 		for _, f := range e.Effects {
 			effects = append(effects, words.Does(f))
 		}
-		fmt.Fprintf(w, "\n%s  %s by rule %s\n  folder   %s\n  %-8s %s\n  matched  %s\n  effects  %s\n", visible(e.Time), e.Decision, e.Rule,
+		fmt.Fprintf(w, "\n%s  %s by rule %s\n  folder   %s\n  %-8s %s\n  matched  %s\n  effects  %s\n", visible(e.Time), e.Verdict, e.Rule,
 			visible(e.Folder), visible(e.Tool), visible(e.Command), visible(e.Part), strings.Join(effects, "; "))
 	}
 }

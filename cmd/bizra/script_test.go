@@ -122,7 +122,7 @@ func eventually(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	tick := time.NewTicker(300 * time.Millisecond) // each try starts processes
 	defer tick.Stop()
-	for deadline := time.Now().Add(nodeReadyWithin); ; <-tick.C {
+	for deadline := time.Now().Add(nodeReadyTimeout); ; <-tick.C {
 		err := ts.Exec(args[0], args[1:]...)
 		if err == nil {
 			return
@@ -152,7 +152,7 @@ func field(ts *testscript.TestScript, neg bool, args []string) {
 
 type nodesOf struct{}
 
-const nodeReadyWithin = check.Patience
+const nodeReadyTimeout = check.Patience
 
 func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 && len(args) != 3 {
@@ -172,7 +172,7 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) == 3 {
 		cfg.Join = []string{args[2]}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), nodeReadyWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), nodeReadyTimeout)
 	defer cancel()
 	n, err := node.Start(ctx, cfg)
 	ts.Check(err)
@@ -194,7 +194,7 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			ts.Fatalf("node %s is not ready after %v: %+v %v", args[1], nodeReadyWithin, s, err)
+			ts.Fatalf("node %s is not ready after %v: %+v %v", args[1], nodeReadyTimeout, s, err)
 		}
 	}
 }

@@ -29,7 +29,8 @@ func notFound(id string, err error) error {
 }
 
 func newSessionShowCommand() *cobra.Command {
-	return readFlags(&cobra.Command{Use: "show SESSION", Short: "Show the current state of a session", Args: takes("a session"), Example: "  bizra session show build-17",
+	return readFlags(&cobra.Command{
+		Use: "show SESSION", Short: "Show the current state of a session", Args: takes("a session"), Example: "  bizra session show build-17",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*shownSession, error) {
 			s, err := c.Session(cmd.Context(), args[0])
 			if err != nil {
@@ -37,7 +38,8 @@ func newSessionShowCommand() *cobra.Command {
 			}
 			t := traceOf(cmd, c, s.ID)
 			return &shownSession{s, t.SNR, t}, nil
-		}, printSession)})
+		}, printSession),
+	})
 }
 
 type shownSession struct {
@@ -46,11 +48,11 @@ type shownSession struct {
 	trace *client.Trace
 }
 
-const traceWithin = 3 * time.Second
+const traceTimeout = 3 * time.Second
 
 // traceOf returns the trace of a session. It is empty if the node has no index, or one that is behind.
 func traceOf(cmd *cobra.Command, c *client.Client, session string) *client.Trace {
-	ctx, cancel := context.WithTimeout(cmd.Context(), traceWithin)
+	ctx, cancel := context.WithTimeout(cmd.Context(), traceTimeout)
 	defer cancel()
 
 	behind := false
@@ -85,7 +87,8 @@ func printSession(w io.Writer, s *shownSession) {
 }
 
 func newSessionListCommand() *cobra.Command {
-	c := readFlags(&cobra.Command{Use: "list", Short: "List the sessions of a region", Args: takes(), Example: "  bizra session list --limit 20",
+	c := readFlags(&cobra.Command{
+		Use: "list", Short: "List the sessions of a region", Args: takes(), Example: "  bizra session list --limit 20",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Sessions, error) {
 			all := &client.Sessions{Sessions: []client.Session{}}
 			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
@@ -98,14 +101,16 @@ func newSessionListCommand() *cobra.Command {
 			for _, s := range all.Sessions {
 				fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", s.ID, s.Last.State, len(s.Tips), s.Nodes, s.Opened, s.Opener)
 			}
-		})})
+		}),
+	})
 	addPageFlags(c)
 	c.Flags().String("after", "", "start after this session")
 	return c
 }
 
 func newSessionHistoryCommand() *cobra.Command {
-	c := readFlags(&cobra.Command{Use: "history SESSION", Short: "List the steps of a session, oldest first", Args: takes("a session"),
+	c := readFlags(&cobra.Command{
+		Use: "history SESSION", Short: "List the steps of a session, oldest first", Args: takes("a session"),
 		Example: "  bizra session history build-17 --from 100 --limit 50",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.History, error) {
 			all := &client.History{Session: args[0], Nodes: []client.Node{}}
@@ -119,7 +124,8 @@ func newSessionHistoryCommand() *cobra.Command {
 			for _, n := range all.Nodes {
 				fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%d\t%s\t%s\n", n.Number, words.LogTime(n.Time.String()), n.Type, strings.Join(append(n.Via, n.State), ">"), n.Index, n.Head, visible(cmp.Or(n.Reason, "-")))
 			}
-		})})
+		}),
+	})
 	addPageFlags(c)
 	addTokenFlag(c)
 	restrict(c, "from", c.Flags().Int64("from", 0, "start at this number"), "the first step has number 0", atLeast[int64](0))

@@ -21,38 +21,38 @@ import (
 	"github.com/bizra/bizra/test/kit/testfed"
 )
 
-// copiesOn copies region a's ledger on a host and stores the copy on disk.
-func copiesOn(t testing.TB, fed *testfed.Federation, h host.Host, dir string, onRefused func(*Refused), peers ...peer.ID) *Copies {
+// mirrorsOn copies region a's ledger on a host and stores the copy on disk.
+func mirrorsOn(t testing.TB, fed *testfed.Federation, h host.Host, dir string, onRefused func(*Refused), peers ...peer.ID) *Mirrors {
 	t.Helper()
 	path := filepath.Join(dir, "a")
-	cfg := copiesConfig(h)
+	cfg := mirrorsConfig(h)
 	cfg.Regions, cfg.Peers, cfg.OnRefused = []string{"a"}, func(string) []peer.ID { return peers }, onRefused
-	cfg.Open = func(region string) (CopyReplica, error) {
+	cfg.Open = func(region string) (MirrorReplica, error) {
 		st, err := pebblestore.Open(path, pebblestore.Options{Series: fsm.Series(), Logger: quiet()})
 		if err != nil {
-			return nil, errors.Join(ErrCopyUnusable, err)
+			return nil, errors.Join(ErrMirrorUnusable, err)
 		}
-		return OpenCopy(st, fsm.Config{Region: region, Document: documentOf(fed.Document)})
+		return OpenMirror(st, fsm.Config{Region: region, Document: documentOf(fed.Document)})
 	}
 	cfg.Discard = func(string) error { return os.RemoveAll(path) }
-	return NewCopies(cfg)
+	return NewMirrors(cfg)
 }
 
-func (c *Copy) reaches(t testing.TB, o *origin) {
+func (c *Mirror) reaches(t testing.TB, o *origin) {
 	t.Helper()
 	check.Eventually(t, patience, "the copy has all of its origin", func() bool { return c.Status().Size == o.m.Size() })
 	check.Eventually(t, patience, "the copy has the newest seal", func() bool {
 		seal := c.Status().Seal
 		return seal != nil && seal.Size == o.m.Size()
 	})
-	copied(t, o, c)
+	mirrored(t, o, c)
 }
 
-// TestCopiesOverLibp2p lets a voter of region b copy region a's ledger, with real access rules. The origin restarts. The copy restarts
+// TestMirrorsOverLibp2p lets a voter of region b copy region a's ledger, with real access rules. The origin restarts. The copy restarts
 // from its disk, once with damaged files. A voter that only a's ledger lists gets access. At the end, the origin lies.
 //
 //test:e2e
-func TestCopiesOverLibp2p(t *testing.T) {
+func TestMirrorsOverLibp2p(t *testing.T) {
 	fed := openFed()
 	o := newOriginAt(t, fed, "a", time.Now().UnixMilli()).grow(700).seal()
 	listed, copying := newHost(t, fed.Nodes["a"][0], overTCP), newHost(t, fed.Nodes["b"][0], overTCP)
@@ -61,7 +61,7 @@ func TestCopiesOverLibp2p(t *testing.T) {
 	var blamed atomic.Pointer[Refused]
 	onRefused := func(r *Refused) { blamed.Store(r) }
 	dir := t.TempDir()
-	s := copiesOn(t, fed, copying, dir, onRefused, listed.ID())
+	s := mirrorsOn(t, fed, copying, dir, onRefused, listed.ID())
 	s.Of("a").reaches(t, o)
 
 	// The origin restarts.
@@ -99,15 +99,15 @@ func TestCopiesOverLibp2p(t *testing.T) {
 	f.stop(t)
 
 	// The copy restarts twice. The second time, its disk is damaged.
-	closeCopies(t, s)
-	s = copiesOn(t, fed, copying, dir, onRefused, listed.ID())
+	closeMirrors(t, s)
+	s = mirrorsOn(t, fed, copying, dir, onRefused, listed.ID())
 	check.Eventually(t, patience, "the copy is open again", func() bool { return s.Of("a").Status().Open })
 	if st := s.Of("a").Status(); st.Size != o.m.Size() || st.Seal == nil || st.Rebuilt != 0 {
 		t.Fatalf("from its disk it has %+v", st)
 	}
-	closeCopies(t, s)
+	closeMirrors(t, s)
 	damage(t, filepath.Join(dir, "a"))
-	s = copiesOn(t, fed, copying, dir, onRefused, listed.ID())
+	s = mirrorsOn(t, fed, copying, dir, onRefused, listed.ID())
 	s.Of("a").reaches(t, o)
 	if st := s.Of("a").Status(); st.Rebuilt != 1 {
 		t.Fatalf("from a damaged disk: %+v", st)
@@ -120,7 +120,7 @@ func TestCopiesOverLibp2p(t *testing.T) {
 	if r := blamed.Load(); r == nil || r.Code != RefusedSignature || r.Index != honest+1 || s.Of("a").Status().Size != honest+1 {
 		t.Fatalf("blamed for %+v; %+v", r, s.Of("a").Status())
 	}
-	closeCopies(t, s)
+	closeMirrors(t, s)
 	noGoroutines(t)
 }
 
@@ -154,7 +154,7 @@ func damage(t *testing.T, dir string) {
 
 // Nobody signs the time of a region's founding, and no later entry depends on it. If a voter changes it, the next seal and the other voters
 // reveal that the ledger is different.
-func TestACopyThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
+func TestAMirrorThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(50)
@@ -168,7 +168,7 @@ func TestACopyThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 		n.add("a2", serves(o.server()))
 		n.add("a3", serves(o.server()))
 		d := newDisks(fed)
-		s := startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1", "a2", "a3"}})
+		s := startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1", "a2", "a3"}})
 		synctest.Wait()
 		if st := s.Of("a").Status(); altered != 1 || st.Size != 51 || st.Refused != "" {
 			t.Fatalf("%d log times were altered and taken: %+v", altered, st)
@@ -176,7 +176,7 @@ func TestACopyThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 		n.add("a1", serves(o.server()))
 		o.grow(1).seal()
 		pass(time.Minute)
-		copied(t, o, s.Of("a"))
+		mirrored(t, o, s.Of("a"))
 		if _, discarded := d.count("a"); discarded != 1 {
 			t.Errorf("discarded %d times", discarded)
 		}
@@ -185,7 +185,7 @@ func TestACopyThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 				t.Errorf("the region was blamed: %+v", r)
 			}
 		}
-		closeCopies(t, s)
+		closeMirrors(t, s)
 	})
 }
 
@@ -208,7 +208,7 @@ func TestAVoterThatSaysThatClocksWereAhead(t *testing.T) {
 		n.add("a2", serves(o.server()))
 		n.add("a3", serves(o.server()))
 		d := newDisks(fed)
-		s := startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1", "a2", "a3"}})
+		s := startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1", "a2", "a3"}})
 		synctest.Wait()
 		if st := s.Of("a").Status(); altered != 1 || st.Size != 51 {
 			t.Fatalf("%d log times were altered and taken: %+v", altered, st)
@@ -216,20 +216,20 @@ func TestAVoterThatSaysThatClocksWereAhead(t *testing.T) {
 		n.add("a1", serves(o.server()))
 		o.grow(1).seal()
 		pass(time.Minute)
-		copied(t, o, s.Of("a"))
+		mirrored(t, o, s.Of("a"))
 		for _, r := range told.told() {
 			if r.Most() {
 				t.Errorf("the region was blamed: %+v", r)
 			}
 		}
-		closeCopies(t, s)
+		closeMirrors(t, s)
 	})
 }
 
-// TestACopyIsKeptForWhatWasVotedForAlone checks when a copy is kept that differs from its region. If only entries after the
+// TestAMirrorIsKeptForWhatWasVotedForAlone checks when a copy is kept that differs from its region. If only entries after the
 // last vote differ, they may be one peer's lie, so the copy is discarded. If the region has rewritten entries that were voted
 // for, the copy may be the last one with them, so it is kept.
-func TestACopyIsKeptForWhatWasVotedForAlone(t *testing.T) {
+func TestAMirrorIsKeptForWhatWasVotedForAlone(t *testing.T) {
 	for name, common := range map[string]int{"a lie after the vote": 40, "the region has rewritten what was voted for": 20} {
 		bubble(t, func(t *testing.T, n *mesh) {
 			fed, told := openFed(), &abroad{}
@@ -237,15 +237,15 @@ func TestACopyIsKeptForWhatWasVotedForAlone(t *testing.T) {
 			goesBy := o.fork(common).grow(60).seal()
 			n.add("a1", serves(o.server()))
 			d := newDisks(fed)
-			copies := func() *Copies {
-				return startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1", "a2", "a3"}}, func(c *CopiesConfig) {
+			copies := func() *Mirrors {
+				return startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1", "a2", "a3"}}, func(c *MirrorsConfig) {
 					c.Keep = func(string, *fsm.View) (int64, error) { return 30, nil }
 				})
 			}
 			s := copies()
 			synctest.Wait()
-			copied(t, o, s.Of("a"))
-			closeCopies(t, s)
+			mirrored(t, o, s.Of("a"))
+			closeMirrors(t, s)
 			for _, p := range []peer.ID{"a1", "a2", "a3"} {
 				n.add(p, serves(goesBy.server()))
 			}
@@ -256,12 +256,12 @@ func TestACopyIsKeptForWhatWasVotedForAlone(t *testing.T) {
 			}
 			_, discarded := d.count("a")
 			if common >= 30 {
-				copied(t, goesBy, s.Of("a"))
+				mirrored(t, goesBy, s.Of("a"))
 			}
 			if lost := common < 30; lost == (discarded > 0) || lost != slices.ContainsFunc(told.told(), func(r *Refused) bool { return r.Code == RefusedRewritten }) {
 				t.Errorf("%s: discarded %d times, and told %v", name, discarded, told.told())
 			}
-			closeCopies(t, s)
+			closeMirrors(t, s)
 		})
 	}
 }

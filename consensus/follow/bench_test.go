@@ -100,17 +100,17 @@ func catchUp(b *testing.B, fed *testfed.Federation, o *origin) {
 	ctx, cancel := context.WithCancel(context.Background())
 	n := newMesh(ctx)
 	n.add("v1", serves(o.server()))
-	cfg := copiesConfig(namedHost{id: "follower"})
+	cfg := mirrorsConfig(namedHost{id: "follower"})
 	cfg.Regions, cfg.Peers, cfg.open = []string{"a"}, func(string) []peer.ID { return n.list() }, n.open
-	cfg.Open = func(region string) (CopyReplica, error) {
+	cfg.Open = func(region string) (MirrorReplica, error) {
 		st, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series(), Logger: quiet()})
 		if err != nil {
 			return nil, err
 		}
-		return OpenCopy(st, fsm.Config{Region: region, Document: documentOf(fed.Document)})
+		return OpenMirror(st, fsm.Config{Region: region, Document: documentOf(fed.Document)})
 	}
 	cfg.Discard = func(string) error { return errors.New("not here") }
-	s := NewCopies(cfg)
+	s := NewMirrors(cfg)
 	for c := s.Of("a"); ; {
 		changed := c.feed.Changed()
 		if seal := c.Status().Seal; seal != nil && seal.Size == o.m.Size() {

@@ -2,7 +2,7 @@
 //
 // [Serve] sends a region's ledger to followers: first the entries that they lack, then each new entry and seal. Every node of a region can
 // serve it. A [Follower] receives a ledger from one peer at a time and executes each entry again with its own replica. If the peer fails,
-// falls silent, stays behind or lies, it continues with another one. [Copies] keeps a copy of each other region's ledger on a voter.
+// falls silent, stays behind or lies, it continues with another one. [Mirrors] keeps a copy of each other region's ledger on a voter.
 //
 // # Guarantees
 //

@@ -78,7 +78,7 @@ type Config struct {
 
 const (
 	openTimeout = 5 * time.Second        // to connect and open a stream
-	silenceMax  = 3 * heartbeatEvery     // without a frame
+	silenceMax  = 3 * heartbeatInterval  // without a frame
 	staleAfter  = 30 * time.Second       // maximum age of a peer if there are others
 	retryMin    = 200 * time.Millisecond // before a failed peer is asked again; doubled after each failure
 	retryMax    = 10 * time.Second

@@ -46,9 +46,9 @@ func (a *abroad) told() []*Refused {
 	return append([]*Refused(nil), a.refused...)
 }
 
-// TestARegionFoundedJustNow follows a region that is not founded yet. The follower must stay with its first voter, and leave it
+// TestARegionBootstrappedJustNow follows a region that is not founded yet. The follower must stay with its first voter, and leave it
 // only if no ledger appears.
-func TestARegionFoundedJustNow(t *testing.T) {
+func TestARegionBootstrappedJustNow(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
 		o := presentOrigin(t, fed)
@@ -83,7 +83,7 @@ func TestARegionBeforeItsFirstElection(t *testing.T) {
 		if s := r.f.Status(); s.Peer != "first" || !s.Following || n.opened("second") > 0 {
 			t.Fatalf("it did not stay: %+v", s)
 		}
-		pass(heartbeatEvery)
+		pass(heartbeatInterval)
 		if s := r.f.Status(); n.opened("second") == 0 || !strings.Contains(s.LastError, "no contact with a leader") {
 			t.Fatalf("it did not leave a voter that stays without a leader: %+v", s)
 		}
@@ -165,9 +165,9 @@ func remake(t *testing.T, f *frame, index int64, change func(e *fsm.Entry)) bool
 	return true
 }
 
-// TestARegionThatLiesIsReportedAndAskedAgain lets all voters of the origin send the same lie, and later the truth. The copying
+// TestAByzantineRegionIsReportedAndAskedAgain lets all voters of the origin send the same lie, and later the truth. The copying
 // node must continue to work.
-func TestARegionThatLiesIsReportedAndAskedAgain(t *testing.T) {
+func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 	forging := func(index int64, text, instead string) func(*testing.T, *frame) bool {
 		return func(t *testing.T, f *frame) bool { return rewrite(t, f, index, text, instead) }
 	}
@@ -271,7 +271,7 @@ func TestALedgerOfANewerVersionBlamesNobody(t *testing.T) {
 }
 
 // A single lying voter may delay the copy by a second, but its region must not be blamed.
-func TestOneVoterThatLiesIsNotItsRegion(t *testing.T) {
+func TestOneByzantineVoterIsNotItsRegion(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(60).seal()
@@ -294,7 +294,7 @@ func TestOneVoterThatLiesIsNotItsRegion(t *testing.T) {
 	})
 }
 
-func TestABadSignatureInALedgerIsRefusedByEveryCopy(t *testing.T) {
+func TestABadSignatureInALedgerIsRefusedByEveryMirror(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(50).badlySigned().grow(5).seal()
@@ -442,7 +442,7 @@ func (o *origin) fork(size int) *origin {
 	return other
 }
 
-func TestACopySticksToWhatItHasExecuted(t *testing.T) {
+func TestAMirrorSticksToWhatItHasExecuted(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(50)
@@ -472,7 +472,7 @@ func TestACopySticksToWhatItHasExecuted(t *testing.T) {
 	})
 }
 
-func TestACopyOfAForkThatMostHaveLeftSaysSo(t *testing.T) {
+func TestAMirrorOfAForkThatMostHaveLeftSaysSo(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(50)

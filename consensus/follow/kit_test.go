@@ -130,8 +130,10 @@ func lends(view func() (*fsm.View, error)) func(func(*fsm.View) error) error {
 }
 
 func (o *origin) serverConfig() ServerConfig {
-	return ServerConfig{Region: o.region, Source: Source{Lend: lends(o.m.View), Feed: o.feed, Age: func() time.Duration { return 0 }},
-		Copy: func(string) (Source, bool) { return Source{}, false }, Logger: quiet()}
+	return ServerConfig{
+		Region: o.region, Source: Source{Lend: lends(o.m.View), Feed: o.feed, Age: func() time.Duration { return 0 }},
+		Mirror: func(string) (Source, bool) { return Source{}, false }, Logger: quiet(),
+	}
 }
 
 func (o *origin) server() *Server {
@@ -334,8 +336,10 @@ func start(t testing.TB, fed *testfed.Federation, n *mesh, change ...func(*Confi
 func startWith(t testing.TB, replica *fsm.Machine, n *mesh, change ...func(*Config)) *run {
 	t.Helper()
 	r := &run{t: t, mesh: n, replica: replica, done: make(chan error, 1)}
-	cfg := Config{Host: namedHost{id: "follower"}, Region: "a", Replica: replica, Peers: n.list, Voters: n.list, Wall: time.Now, Logger: quiet(), OpenEntries: ParseEntries,
-		OnAdvance: func(int64, bool) { r.advances.Add(1) }, OnExecuted: func(*fsm.Seal) {}, open: n.open}
+	cfg := Config{
+		Host: namedHost{id: "follower"}, Region: "a", Replica: replica, Peers: n.list, Voters: n.list, Wall: time.Now, Logger: quiet(), OpenEntries: ParseEntries,
+		OnAdvance: func(int64, bool) { r.advances.Add(1) }, OnExecuted: func(*fsm.Seal) {}, open: n.open,
+	}
 	for _, c := range change {
 		c(&cfg)
 	}
@@ -398,8 +402,10 @@ func relay(inner handler, change func(f *frame, out io.Writer) (forward bool)) h
 func (o *origin) addVoter(name string, key [32]byte, addresses ...string) {
 	o.t.Helper()
 	op := o.fed.Operator(o.region, o.now)
-	env := op.Sign("region.voter", map[string]any{"region": o.region, "op": "add", "node": federation.Key(key).String(), "name": name,
-		"addresses": addresses}, "")
+	env := op.Sign("region.voter", map[string]any{
+		"region": o.region, "op": "add", "node": federation.Key(key).String(), "name": name,
+		"addresses": addresses,
+	}, "")
 	if rec := o.apply(fsm.EncodeProofs(o.now, [][]byte{env.Canonical()})).Receipts[0]; rec.Code != pci.Success {
 		o.t.Fatalf("the voter was not added: %v %s", rec.Code, rec.Reason)
 	}

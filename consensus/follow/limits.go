@@ -44,25 +44,25 @@ func (t *turns) open(region string, do OpenEntries) OpenEntries {
 }
 
 type replicaInTurn struct {
-	CopyReplica
+	MirrorReplica
 	region string
 	turns  *turns
 }
 
 func (r replicaInTurn) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error {
 	defer r.turns.take(r.region, entries)()
-	return r.CopyReplica.ApplyParsed(parsed, entries)
+	return r.MirrorReplica.ApplyParsed(parsed, entries)
 }
 
 // paused waits while the copy may not grow, and reports whether it had to. The copy can be read meanwhile.
-func (c *Copy) paused(ctx context.Context) bool {
+func (c *Mirror) paused(ctx context.Context) bool {
 	why := c.set.cfg.Pause(c.region)
 	if why == "" {
 		return false
 	}
 	c.set.cfg.Logger.Warn("copying another region's ledger is paused", "copy_of", c.region, "reason", why)
 	for why != "" && ctx.Err() == nil {
-		c.note(func(st *CopyStatus) { st.Paused = why })
+		c.note(func(st *MirrorStatus) { st.Paused = why })
 		c.closeUnreadable()
 		if err := c.openStandby(ctx); err != nil && ctx.Err() == nil {
 			c.failed(err) // a damaged copy is discarded in the next round, which makes room
@@ -70,13 +70,13 @@ func (c *Copy) paused(ctx context.Context) bool {
 		_ = periodic.Sleep(ctx, pauseCheck) // if ctx has ended, so does the loop
 		why = c.set.cfg.Pause(c.region)
 	}
-	c.note(func(st *CopyStatus) { st.Paused = "" })
+	c.note(func(st *MirrorStatus) { st.Paused = "" })
 	c.closeStandby()
 	return true
 }
 
 // checkPause stops following if the copy may no longer grow. It returns the time until the next check.
-func (c *Copy) checkPause(stop context.CancelCauseFunc) time.Duration {
+func (c *Mirror) checkPause(stop context.CancelCauseFunc) time.Duration {
 	if c.set.cfg.Pause(c.region) != "" {
 		stop(errPaused)
 		return periodic.Done

@@ -11,15 +11,15 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// TestPausedCopy checks that a paused copy does not grow, can still be read, and catches up afterwards.
-func TestPausedCopy(t *testing.T) {
+// TestPausedMirror checks that a paused copy does not grow, can still be read, and catches up afterwards.
+func TestPausedMirror(t *testing.T) {
 	for _, standby := range []bool{false, true} {
 		bubble(t, func(t *testing.T, n *mesh) {
 			o := presentOrigin(t, openFed()).grow(20).seal()
 			n.add("a1", serves(o.server()))
 			size := func() int64 { return int64(len(o.entries())) }
 			var full atomic.Bool
-			s := startCopies(t, newDisks(openFed()), &abroad{}, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) {
+			s := startMirrors(t, newDisks(openFed()), &abroad{}, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
 				c.Standby, c.LocalVoters, c.Certified = standby, func() []peer.ID { return nil }, func(string) int64 { return size() }
 				c.Pause = func(string) string {
 					if full.Load() {
@@ -28,7 +28,7 @@ func TestPausedCopy(t *testing.T) {
 					return ""
 				}
 			})
-			after := func(d time.Duration) CopyStatus {
+			after := func(d time.Duration) MirrorStatus {
 				<-time.After(d)
 				synctest.Wait()
 				return s.Of("a").Status()
@@ -56,17 +56,17 @@ func TestPausedCopy(t *testing.T) {
 			if st := after(3 * pauseCheck); st.Size != size() || st.Paused != "" || st.Rebuilt != 0 {
 				t.Errorf("standby %v: afterwards: %+v, want %d entries", standby, st, size())
 			}
-			closeCopies(t, s)
+			closeMirrors(t, s)
 		})
 	}
 }
 
-// TestDamagedCopyMakesRoom checks that a damaged copy is discarded while copies are paused for lack of disk space.
-func TestDamagedCopyMakesRoom(t *testing.T) {
+// TestDamagedMirrorMakesRoom checks that a damaged copy is discarded while copies are paused for lack of disk space.
+func TestDamagedMirrorMakesRoom(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		d := newDisks(openFed())
-		d.openErr["a"] = ErrCopyUnusable
-		s := startCopies(t, d, &abroad{}, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) {
+		d.openErr["a"] = ErrMirrorUnusable
+		s := startMirrors(t, d, &abroad{}, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
 			c.Pause = func(string) string {
 				if _, discarded := d.count("a"); discarded > 0 {
 					return ""
@@ -79,6 +79,6 @@ func TestDamagedCopyMakesRoom(t *testing.T) {
 		if _, discarded := d.count("a"); discarded == 0 {
 			t.Errorf("the copy is still there: %+v", s.Of("a").Status())
 		}
-		closeCopies(t, s)
+		closeMirrors(t, s)
 	})
 }

@@ -18,7 +18,7 @@ const (
 //
 // Only work that this node has done counts. The lag of a copy would be a worse signal: a peer can claim any lag, and
 // the region that writes most sees the least.
-func (s *Copies) Pace() float64 {
+func (s *Mirrors) Pace() float64 {
 	t := s.turns
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -17,7 +17,7 @@ import (
 
 // timedReplica takes a fixed time for each entry.
 type timedReplica struct {
-	CopyReplica
+	MirrorReplica
 	each time.Duration
 }
 
@@ -40,7 +40,7 @@ func TestNoRegionStopsAnother(t *testing.T) {
 		"a flood of costly entries":    {entries: 10, each: 8 * time.Millisecond, want: paceMin},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			copies := &Copies{turns: newTurns(2)}
+			copies := &Mirrors{turns: newTurns(2)}
 			replica := replicaInTurn{timedReplica{each: c.each}, "b", copies.turns}
 			entries := slices.Repeat([][]byte{make([]byte, c.bytes)}, c.entries)
 			for range 100 {
@@ -59,8 +59,8 @@ func TestNoRegionStopsAnother(t *testing.T) {
 	}
 }
 
-// TestCopiesKeepUpUnderOverload offers load for five minutes to regions that each execute 1,000 entries a second.
-func TestCopiesKeepUpUnderOverload(t *testing.T) {
+// TestMirrorsKeepUpUnderOverload offers load for five minutes to regions that each execute 1,000 entries a second.
+func TestMirrorsKeepUpUnderOverload(t *testing.T) {
 	const speed, seconds = 1000, 300
 	for name, offered := range map[string][]float64{
 		"four regions":  {700, 700, 700, 700},
@@ -75,7 +75,7 @@ func TestCopiesKeepUpUnderOverload(t *testing.T) {
 			var running sync.WaitGroup
 
 			for own, rate := range offered {
-				copies := &Copies{turns: newTurns(2)}
+				copies := &Mirrors{turns: newTurns(2)}
 				running.Go(func() {
 					for periodic.Sleep(ctx, time.Second/4) == nil {
 						allowed := min(rate, cmp.Or(copies.Pace(), rate))

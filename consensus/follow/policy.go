@@ -16,7 +16,7 @@ import (
 // peers returns the peers from which the copy gets entries: the known voters of its region. Only that region's ledger names later
 // voters. If the copy lacks voted or certified entries and none of the known voters is connected, it also asks the other voters of this
 // node's region, which have copies too.
-func (c *Copy) peers() []peer.ID {
+func (c *Mirror) peers() []peer.ID {
 	cfg := &c.set.cfg
 	ids := cfg.Peers(c.region)
 	if slices.ContainsFunc(ids, cfg.Connected) {

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
-// TestACopyThatLagsIsKept: the copy does not have the region's last vote yet. It has earlier votes, perhaps as its last entry.
-func TestACopyThatLagsIsKept(t *testing.T) {
+// TestAMirrorThatLagsIsKept: the copy does not have the region's last vote yet. It has earlier votes, perhaps as its last entry.
+func TestAMirrorThatLagsIsKept(t *testing.T) {
 	fed := testfed.New(2, 1)
 	a, b := testregion.New(t, fed, "a"), testregion.New(t, fed, "b")
 	vote := func(s *fsm.Seal, from int64) {
@@ -59,8 +59,8 @@ func TestACopyThatLagsIsKept(t *testing.T) {
 	}
 }
 
-// TestACopyLeavesRoom checks when the ledger of another region is no longer copied.
-func TestACopyLeavesRoom(t *testing.T) {
+// TestAMirrorLeavesRoom checks when the ledger of another region is no longer copied.
+func TestAMirrorLeavesRoom(t *testing.T) {
 	free := int64(200)
 	dir := t.TempDir()
 	for region, bytes := range map[string]int{"large": 150, "small": 50} {

@@ -34,8 +34,10 @@ type sender struct {
 }
 
 func (srv *Server) newSender(from peer.ID, s Stream, src Source, want *requestBody) *sender {
-	p := &sender{srv: srv, stream: s, src: src, foreign: srv.cfg.Access != nil && srv.cfg.Access.RegionOf(from) != srv.cfg.Region, once: want.EntriesMax > 0, ended: make(chan struct{}), beat: time.Now(),
-		pos: position{next: want.From, left: ledger.SizeMax, sealsFrom: want.SealsFrom, holds: want.Holds}}
+	p := &sender{
+		srv: srv, stream: s, src: src, foreign: srv.cfg.Access != nil && srv.cfg.Access.RegionOf(from) != srv.cfg.Region, once: want.EntriesMax > 0, ended: make(chan struct{}), beat: time.Now(),
+		pos: position{next: want.From, left: ledger.SizeMax, sealsFrom: want.SealsFrom, holds: want.Holds},
+	}
 	p.sent.Store(want.From)
 	if p.once {
 		p.pos.left = want.EntriesMax
@@ -76,7 +78,7 @@ func (p *sender) sendNew() time.Duration {
 			if err := p.srv.write(p.stream, f); err != nil {
 				return p.end(err)
 			}
-			p.beat = time.Now().Add(p.srv.beatEvery(f.Size))
+			p.beat = time.Now().Add(p.srv.beatInterval(f.Size))
 		}
 		if !idle {
 			p.last.Store(began.UnixNano())
@@ -92,12 +94,12 @@ func (p *sender) sendNew() time.Duration {
 	}
 }
 
-// beatEvery returns the heartbeat interval. A follower of an empty ledger must soon notice if it waits for the wrong peer.
-func (srv *Server) beatEvery(size int64) time.Duration {
+// beatInterval returns the heartbeat interval. A follower of an empty ledger must soon notice if it waits for the wrong peer.
+func (srv *Server) beatInterval(size int64) time.Duration {
 	if size == 0 {
-		return min(heartbeatEvery, emptyAfter/2)
+		return min(heartbeatInterval, emptyAfter/2)
 	}
-	return heartbeatEvery
+	return heartbeatInterval
 }
 
 // end stores the result of the last run and wakes the stream's goroutine.

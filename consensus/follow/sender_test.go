@@ -15,10 +15,10 @@ import (
 // entries at once after a pause or with a seal. Otherwise, entries are sent together, and a small number of them waits longer.
 func TestABusyRegionTellsOfManyEntriesAtOnce(t *testing.T) {
 	for name, c := range map[string]busy{
-		"members":                             {every: 7 * time.Millisecond, entries: 100, late: frameInterval, framesLeast: 12, framesMost: 20},
-		"to another region, one now and then": {abroad: true, every: 170 * time.Millisecond, entries: 30, late: foreignFrameInterval, framesLeast: 6, framesMost: 7},
-		"abroad, many":                        {abroad: true, every: 7 * time.Millisecond, entries: 100, late: foreignBacklogMax * 7 * time.Millisecond, framesLeast: 4, framesMost: 5},
-		"abroad, very many":                   {abroad: true, every: 970 * time.Microsecond, entries: 500, late: frameInterval, framesLeast: 10, framesMost: 12},
+		"members":                             {interval: 7 * time.Millisecond, entries: 100, late: frameInterval, framesLeast: 12, framesMost: 20},
+		"to another region, one now and then": {abroad: true, interval: 170 * time.Millisecond, entries: 30, late: foreignFrameInterval, framesLeast: 6, framesMost: 7},
+		"abroad, many":                        {abroad: true, interval: 7 * time.Millisecond, entries: 100, late: foreignBacklogMax * 7 * time.Millisecond, framesLeast: 4, framesMost: 5},
+		"abroad, very many":                   {abroad: true, interval: 970 * time.Microsecond, entries: 500, late: frameInterval, framesLeast: 10, framesMost: 12},
 	} {
 		t.Run(name, func(t *testing.T) { synctest.Test(t, c.test) })
 	}
@@ -26,7 +26,7 @@ func TestABusyRegionTellsOfManyEntriesAtOnce(t *testing.T) {
 
 type busy struct {
 	abroad                  bool
-	every                   time.Duration // rarely at the moment when a frame is sent
+	interval                time.Duration // rarely at the moment when a frame is sent
 	entries                 int
 	late                    time.Duration // maximum delay
 	framesLeast, framesMost int
@@ -51,7 +51,7 @@ func (c busy) test(t *testing.T) {
 			committed[o.m.Size()] = time.Now()
 			o.grow(1)
 			o.feed.Advance(o.m.Size(), false) // as after a vote
-			<-time.After(c.every)
+			<-time.After(c.interval)
 		}
 		sealed = time.Now()
 		o.seal()

@@ -31,8 +31,8 @@ type ServerConfig struct {
 	Access *p2p.Access
 	Region string // whose ledger to serve
 	Source
-	// Copy returns the copy of another region's ledger, for nodes of this region.
-	Copy    func(region string) (Source, bool)
+	// Mirror returns the copy of another region's ledger, for nodes of this region.
+	Mirror  func(region string) (Source, bool)
 	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 
@@ -44,7 +44,7 @@ const (
 	streamsPerPeerMax = 4                // open streams of one peer
 	writeTimeout      = 10 * time.Second // for one frame of up to 256 KiB
 	requestTimeout    = 5 * time.Second
-	heartbeatEvery    = 5 * time.Second // when idle
+	heartbeatInterval = 5 * time.Second // when idle
 )
 
 // Source is a ledger to serve.
@@ -61,15 +61,15 @@ func (srv *Server) source(from peer.ID, region string) (Source, error) {
 	if region == srv.cfg.Region {
 		return srv.cfg.Source, nil
 	}
-	if srv.mayHaveCopy(from, region) {
-		if src, ok := srv.cfg.Copy(region); ok {
+	if srv.mayHaveMirror(from, region) {
+		if src, ok := srv.cfg.Mirror(region); ok {
 			return src, nil
 		}
 	}
 	return Source{}, &refusal{refusedRegion, fmt.Sprintf("this node serves the ledger of region %q, not of %q", srv.cfg.Region, region)}
 }
 
-func (srv *Server) mayHaveCopy(from peer.ID, region string) bool {
+func (srv *Server) mayHaveMirror(from peer.ID, region string) bool {
 	if srv.cfg.Access == nil {
 		return false
 	}

@@ -21,9 +21,9 @@ import (
 // peers then take turns, and the next one continues where the last one stopped.
 
 const (
-	reproduceWithin = 30 * time.Second
-	// documentWithin applies instead while a federation document arrives, because the next peer would have to send it from its start.
-	documentWithin = 4 * reproduceWithin
+	reproduceTimeout = 30 * time.Second
+	// documentTimeout applies instead while a federation document arrives, because the next peer would have to send it from its start.
+	documentTimeout = 4 * reproduceTimeout
 )
 
 // expectation has the signed checkpoints that a copy has not reproduced yet, and the peers that failed to. It outlives the copy's
@@ -41,7 +41,7 @@ type miss struct {
 }
 
 // ExpectCheckpoint tells the copy that its region has signed a checkpoint. A peer whose entries do not reproduce it in time is left.
-func (c *Copy) ExpectCheckpoint(signed checkpoint.Checkpoint) { c.signed.add(&signed) }
+func (c *Mirror) ExpectCheckpoint(signed checkpoint.Checkpoint) { c.signed.add(&signed) }
 
 func (e *expectation) add(c *checkpoint.Checkpoint) {
 	e.mu.Lock()
@@ -116,9 +116,9 @@ func (f *Follower) checkSigned(document bool) error {
 }
 
 func (f *Follower) checkDeadline(c *checkpoint.Checkpoint, document bool) error {
-	limit := reproduceWithin
+	limit := reproduceTimeout
 	if document {
-		limit = documentWithin
+		limit = documentTimeout
 	}
 	if f.awaitingSince.IsZero() {
 		f.awaitingSince = time.Now()

@@ -40,9 +40,9 @@ func trickles(o *origin, n int) handler {
 	})
 }
 
-// TestSecurityACopyLeavesAPeerThatDoesNotReproduceACheckpoint: two thieves come first in the list of peers. All that they send passes
+// TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint: two thieves come first in the list of peers. All that they send passes
 // re-execution.
-func TestSecurityACopyLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T) {
+func TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T) {
 	for name, thief := range map[string]func(o *origin) handler{
 		"an old ledger":           func(o *origin) handler { return serves(o.fork(5).server()) },
 		"a shorter forged ledger": func(o *origin) handler { return serves(o.fork(5).grow(3).server()) },
@@ -54,7 +54,7 @@ func TestSecurityACopyLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T) {
 		"an old ledger, and hangs up in time": func(o *origin) handler {
 			old := serves(o.fork(5).server())
 			return func(ctx context.Context, s Stream) error {
-				ctx, cancel := context.WithTimeout(ctx, reproduceWithin-2*heartbeatEvery)
+				ctx, cancel := context.WithTimeout(ctx, reproduceTimeout-2*heartbeatInterval)
 				defer cancel()
 				return old(ctx, s)
 			}
@@ -73,16 +73,16 @@ func TestSecurityACopyLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T) {
 						n.add(p, serves(o.server()))
 					}
 				}
-				s := startCopies(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": peers})
-				defer closeCopies(t, s)
+				s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": peers})
+				defer closeMirrors(t, s)
 				c := s.Of("a")
 				pass(time.Second)
 				if st := c.Status(); st.Peer != "thief1" || st.Seal != nil {
 					t.Fatalf("the copy does not begin with the thief: %+v", st)
 				}
 				c.ExpectCheckpoint(o.lastCheckpoint())
-				pass(3 * reproduceWithin)
-				copied(t, o, c)
+				pass(3 * reproduceTimeout)
+				mirrored(t, o, c)
 				if st := c.Status(); st.Seal == nil || *st.Seal.Checkpoint() != o.lastCheckpoint() || st.Blame != nil {
 					t.Errorf("the copy has not reproduced the checkpoint: %+v", st)
 				}
@@ -97,14 +97,14 @@ func TestALongCatchUpLosesNoHonestPeer(t *testing.T) {
 		fed := openFed()
 		o := presentOrigin(t, fed).grow(400).seal()
 		n.add("slow", trickles(o, 10))
-		s := startCopies(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"slow", "down"}})
-		defer closeCopies(t, s)
+		s := startMirrors(t, newDisks(fed), &abroad{}, n, map[string][]peer.ID{"a": {"slow", "down"}})
+		defer closeMirrors(t, s)
 		c := s.Of("a")
 		c.ExpectCheckpoint(o.lastCheckpoint())
 		pass(170 * time.Second) // the entries take 164 s
-		copied(t, o, c)
+		mirrored(t, o, c)
 		turns := n.opened("slow")
-		pass(10 * reproduceWithin)
+		pass(10 * reproduceTimeout)
 		if turns < 2 || n.opened("slow") != turns {
 			t.Errorf("%d streams until the checkpoint, and %d later; want several, and then no more", turns, n.opened("slow"))
 		}

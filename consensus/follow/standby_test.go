@@ -20,11 +20,11 @@ import (
 type standingBy struct {
 	o         *origin
 	told      *abroad
-	leading   *Copies
-	copies    *Copies
+	leading   *Mirrors
+	mirrors   *Mirrors
 	disks     *disks
 	certified atomic.Int64
-	lying     atomic.Bool // the other voter of region b changes log times
+	byzantine atomic.Bool // the other voter of region b changes log times
 	lies      int
 	server    *Server // of the other voter
 }
@@ -35,12 +35,12 @@ func peerOf(t *testing.T, fed *testfed.Federation, region string, voter int) pee
 	return id
 }
 
-func newStanding(t *testing.T, n *mesh) *standingBy {
+func newStandingBy(t *testing.T, n *mesh) *standingBy {
 	t.Helper()
 	fed := openFed()
 	s := &standingBy{o: presentOrigin(t, fed).grow(20).seal(), told: &abroad{}, disks: newDisks(fed)}
 	n.add("a1", serves(s.o.server()))
-	s.leading = startCopies(t, newDisks(fed), s.told, n, map[string][]peer.ID{"a": {"a1"}})
+	s.leading = startMirrors(t, newDisks(fed), s.told, n, map[string][]peer.ID{"a": {"a1"}})
 	access := p2p.NewAccess(p2p.AccessConfig{Region: "b", Logger: quiet()})
 	err := access.SetDocument(fed.Document)
 	if err != nil {
@@ -48,7 +48,7 @@ func newStanding(t *testing.T, n *mesh) *standingBy {
 	}
 	b := newOrigin(t, fed, "b")
 	cfg := b.serverConfig()
-	cfg.Access, cfg.Copy = access, s.leading.Source
+	cfg.Access, cfg.Mirror = access, s.leading.Source
 	s.server = newServer(cfg)
 	self := peerOf(t, fed, "b", 1)
 	honest := func(ctx context.Context, stream Stream) error { return s.server.handle(ctx, self, stream) }
@@ -59,12 +59,12 @@ func newStanding(t *testing.T, n *mesh) *standingBy {
 		return true
 	})
 	n.add("fellow", func(ctx context.Context, stream Stream) error {
-		if s.lying.Load() {
+		if s.byzantine.Load() {
 			return liar(ctx, stream)
 		}
 		return honest(ctx, stream)
 	})
-	s.copies = startCopies(t, s.disks, s.told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) {
+	s.mirrors = startMirrors(t, s.disks, s.told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) {
 		c.Standby, c.LocalVoters, c.Certified = true, func() []peer.ID { return []peer.ID{"fellow"} }, func(string) int64 { return s.certified.Load() }
 	})
 	synctest.Wait()
@@ -73,47 +73,47 @@ func newStanding(t *testing.T, n *mesh) *standingBy {
 
 func (s *standingBy) close(t *testing.T) {
 	t.Helper()
-	closeCopies(t, s.copies)
-	closeCopies(t, s.leading)
+	closeMirrors(t, s.mirrors)
+	closeMirrors(t, s.leading)
 	if told := s.told.told(); len(told) != 0 {
 		t.Errorf("somebody was blamed: %+v", told[0])
 	}
 }
 
-// TestCopiesThatStandBy checks that standbys are opened when something is certified, and updated from another voter of their
+// TestMirrorsThatStandBy checks that standbys are opened when something is certified, and updated from another voter of their
 // region. From time to time, they are also updated without a new certificate. When they stop being standbys, they follow their
 // regions.
-func TestCopiesThatStandBy(t *testing.T) {
+func TestMirrorsThatStandBy(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
-		s := newStanding(t, n)
-		a := s.copies.Of("a")
+		s := newStandingBy(t, n)
+		a := s.mirrors.Of("a")
 		pass(time.Minute)
 		if opened, _ := s.disks.count("a"); opened != 0 || a.Status().Open || !a.Status().Standby || s.leading.Of("a").Status().Standby {
 			t.Fatalf("opened %d times though nothing is certified: %+v", opened, a.Status())
 		}
 		s.certified.Store(s.o.m.Size())
 		pass(time.Second)
-		copied(t, s.o, a)
+		mirrored(t, s.o, a)
 		s.o.grow(5).seal()
 		pass(time.Minute)
 		if got := a.Status().Size; got == s.o.m.Size() {
 			t.Fatalf("it follows, though it stands by: %+v, fellow %d, a1 %d", a.Status(), n.opened("fellow"), n.opened("a1"))
 		}
 		pass(2 * time.Minute)
-		copied(t, s.o, a)
+		mirrored(t, s.o, a)
 		if n.opened("a1") != 1 || n.opened("fellow") < 2 {
 			t.Fatalf("%d streams from the region, %d from the fellow", n.opened("a1"), n.opened("fellow"))
 		}
 
-		s.copies.SetStandby(false)
+		s.mirrors.SetStandby(false)
 		pass(time.Second)
 		s.o.grow(5).seal()
 		synctest.Wait()
-		copied(t, s.o, a)
+		mirrored(t, s.o, a)
 		if st := a.Status(); st.Standby || !st.Following || n.opened("a1") != 2 {
 			t.Fatalf("%d streams from the region, and it is %+v", n.opened("a1"), st)
 		}
-		s.copies.SetStandby(true)
+		s.mirrors.SetStandby(true)
 		pass(time.Second)
 		s.o.grow(5).seal()
 		pass(time.Second)
@@ -122,7 +122,7 @@ func TestCopiesThatStandBy(t *testing.T) {
 		}
 		s.certified.Store(s.o.m.Size())
 		pass(time.Second)
-		copied(t, s.o, a)
+		mirrored(t, s.o, a)
 		if opened, discarded := s.disks.count("a"); opened != 3 || discarded != 0 {
 			t.Errorf("opened %d times, discarded %d times", opened, discarded)
 		}
@@ -130,20 +130,20 @@ func TestCopiesThatStandBy(t *testing.T) {
 	})
 }
 
-// TestAFellowThatLies checks that a standby then fetches entries from the copied region, which is not blamed.
-func TestAFellowThatLies(t *testing.T) {
+// TestAByzantineFellow checks that a standby then fetches entries from the copied region, which is not blamed.
+func TestAByzantineFellow(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
-		s := newStanding(t, n)
+		s := newStandingBy(t, n)
 		s.certified.Store(s.o.m.Size())
 		pass(time.Second)
-		s.lying.Store(true)
+		s.byzantine.Store(true)
 		s.o.grow(5).seal()
 		s.certified.Store(s.o.m.Size())
 		pass(time.Minute)
 		if s.lies == 0 {
 			t.Fatal("nothing was altered")
 		}
-		copied(t, s.o, s.copies.Of("a"))
+		mirrored(t, s.o, s.mirrors.Of("a"))
 		if n.opened("a1") < 2 {
 			t.Error("the region was not asked")
 		}
@@ -151,17 +151,17 @@ func TestAFellowThatLies(t *testing.T) {
 	})
 }
 
-// TestACopyThatCannotBeReadStandingBy checks that a standby is checked after a read error, and then continues.
-func TestACopyThatCannotBeReadStandingBy(t *testing.T) {
+// TestAMirrorThatCannotBeReadStandingBy checks that a standby is checked after a read error, and then continues.
+func TestAMirrorThatCannotBeReadStandingBy(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
-		s := newStanding(t, n)
+		s := newStandingBy(t, n)
 		s.certified.Store(s.o.m.Size())
 		pass(time.Second)
-		s.copies.Of("a").Suspect(errors.New("a bad block"))
+		s.mirrors.Of("a").Suspect(errors.New("a bad block"))
 		s.o.grow(5).seal()
 		s.certified.Store(s.o.m.Size())
 		pass(2 * time.Second)
-		copied(t, s.o, s.copies.Of("a"))
+		mirrored(t, s.o, s.mirrors.Of("a"))
 		if opened, discarded := s.disks.count("a"); opened != 2 || discarded != 0 {
 			t.Errorf("opened %d times, discarded %d times", opened, discarded)
 		}
@@ -172,34 +172,38 @@ func TestACopyThatCannotBeReadStandingBy(t *testing.T) {
 // TestAStandbyWhoseDiskFails checks that a standby says why it cannot be opened, tries less and less often, and catches up afterwards.
 func TestAStandbyWhoseDiskFails(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
-		s := newStanding(t, n)
+		s := newStandingBy(t, n)
 		s.disks.set(func() { s.disks.openErr["a"] = errors.New("too many open files") })
 		s.certified.Store(s.o.m.Size())
 		pass(10 * reopenMax)
-		st := s.copies.Of("a").Status()
+		st := s.mirrors.Of("a").Status()
 		if opened, _ := s.disks.count("a"); opened < 5 || opened > 40 || !strings.Contains(st.Error, "too many open files") {
 			t.Errorf("opened %d times, want 5 to 40; the status must have the cause: %+v", opened, st)
 		}
 		s.disks.set(func() { clear(s.disks.openErr) })
 		pass(2 * reopenMax)
-		copied(t, s.o, s.copies.Of("a"))
+		mirrored(t, s.o, s.mirrors.Of("a"))
 		s.close(t)
 	})
 }
 
-// TestCopiesAreServed checks who may get the copy of another region's ledger: voters of this region, and the copied region
+// TestMirrorsAreServed checks who may get the copy of another region's ledger: voters of this region, and the copied region
 // itself, which may have lost its ledger.
-func TestCopiesAreServed(t *testing.T) {
+func TestMirrorsAreServed(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
-		s := newStanding(t, n)
+		s := newStandingBy(t, n)
 		fed := s.disks.fed
 		for _, c := range []struct {
 			from   peer.ID
 			region string
 			ok     bool
 		}{
-			{peerOf(t, fed, "b", 1), "a", true}, {peerOf(t, fed, "b", 1), "b", true}, {peerOf(t, fed, "b", 1), "c", false},
-			{peerOf(t, fed, "a", 0), "a", true}, {peerOf(t, fed, "a", 0), "b", true}, {"stranger", "a", false},
+			{peerOf(t, fed, "b", 1), "a", true},
+			{peerOf(t, fed, "b", 1), "b", true},
+			{peerOf(t, fed, "b", 1), "c", false},
+			{peerOf(t, fed, "a", 0), "a", true},
+			{peerOf(t, fed, "a", 0), "b", true},
+			{"stranger", "a", false},
 		} {
 			_, err := s.server.source(c.from, c.region)
 			var no *refusal

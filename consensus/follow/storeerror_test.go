@@ -11,7 +11,7 @@ import (
 )
 
 // A full or locked disk is a temporary error. A store that cannot be opened is discarded.
-func TestWhichCopiesAreDiscarded(t *testing.T) {
+func TestWhichMirrorsAreDiscarded(t *testing.T) {
 	for name, c := range map[string]struct {
 		err     error
 		discard bool
@@ -22,7 +22,7 @@ func TestWhichCopiesAreDiscarded(t *testing.T) {
 		"foreign": {pebblestore.ErrFormat, true},
 		"corrupt": {errors.New("pebble: corruption"), true},
 	} {
-		if got := errors.Is(StoreError(c.err), ErrCopyUnusable); got != c.discard || !errors.Is(StoreError(c.err), c.err) {
+		if got := errors.Is(StoreError(c.err), ErrMirrorUnusable); got != c.discard || !errors.Is(StoreError(c.err), c.err) {
 			t.Errorf("%s: discarded %v", name, got)
 		}
 	}

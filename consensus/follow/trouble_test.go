@@ -8,31 +8,31 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// TestACopyThatCannotBeReadIsLookedThrough checks that a copy is verified after a read error, because following alone does not
+// TestAMirrorThatCannotBeReadIsLookedThrough checks that a copy is verified after a read error, because following alone does not
 // read everything.
-func TestACopyThatCannotBeReadIsLookedThrough(t *testing.T) {
+func TestAMirrorThatCannotBeReadIsLookedThrough(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(50).seal()
 		n.add("a1", serves(o.server()))
 		d := newDisks(fed)
-		s := startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1"}})
-		newCopy(s, "a").Suspect(errDisk) // the copy is not open
+		s := startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1"}})
+		newMirror(s, "a").Suspect(errDisk) // the copy is not open
 		synctest.Wait()
-		copied(t, o, s.Of("a"))
+		mirrored(t, o, s.Of("a"))
 		s.Of("a").Suspect(errDisk)
 		pass(time.Minute)
-		copied(t, o, s.Of("a"))
+		mirrored(t, o, s.Of("a"))
 		if opened, discarded := d.count("a"); opened != 2 || discarded != 0 {
 			t.Errorf("a sound copy was opened %d times and discarded %d", opened, discarded)
 		}
 		forgetSession(t, d.stores["a"], "s20")
 		s.Of("a").Suspect(errDisk)
 		pass(2 * time.Minute)
-		copied(t, o, s.Of("a"))
+		mirrored(t, o, s.Of("a"))
 		if _, discarded := d.count("a"); discarded != 1 || len(told.told()) != 0 {
 			t.Errorf("a damaged copy was discarded %d times; refusals %v", discarded, told.told())
 		}
-		closeCopies(t, s)
+		closeMirrors(t, s)
 	})
 }

@@ -16,7 +16,7 @@ import (
 
 // TestAVoterThatTwoRegionsName checks that a node belongs to both regions if both list it, because nobody else can tell which one is right.
 func TestAVoterThatTwoRegionsName(t *testing.T) {
-	s := &Copies{cfg: CopiesConfig{Regions: []string{"a", "b"}}, byCopy: map[string]map[peer.ID]p2p.ForeignVoter{}}
+	s := &Mirrors{cfg: MirrorsConfig{Regions: []string{"a", "b"}}, byMirror: map[string]map[peer.ID]p2p.ForeignVoter{}}
 	voter := func(name string) fsm.Voter {
 		return fsm.Voter{NodeKey: testfed.Key(name).Public(), Addresses: []string{name}}
 	}
@@ -25,8 +25,12 @@ func TestAVoterThatTwoRegionsName(t *testing.T) {
 		names  []fsm.Voter
 		want   string // the regions of x and of y
 	}{
-		{"b", []fsm.Voter{voter("x"), voter("y")}, "[b] [b]"}, {"a", []fsm.Voter{voter("x")}, "[a b] [b]"}, {"b", []fsm.Voter{voter("y")}, "[a] [b]"},
-		{"a", nil, "[] [b]"}, {"a", []fsm.Voter{voter("y")}, "[] [a b]"}, {"b", nil, "[] [a]"},
+		{"b", []fsm.Voter{voter("x"), voter("y")}, "[b] [b]"},
+		{"a", []fsm.Voter{voter("x")}, "[a b] [b]"},
+		{"b", []fsm.Voter{voter("y")}, "[a] [b]"},
+		{"a", nil, "[] [b]"},
+		{"a", []fsm.Voter{voter("y")}, "[] [a b]"},
+		{"b", nil, "[] [a]"},
 	} {
 		s.setVoters(c.region, c.names)
 		var of [2]p2p.ForeignVoter
@@ -55,7 +59,7 @@ func TestNoRegionTakesAnothersVoter(t *testing.T) {
 			disks, peers := newDisks(fed), map[string][]peer.ID{"a": {"a1"}, "b": {"b1"}}
 			added := testfed.Key("a-4")
 			id := p2p.PeerID(added.Public())
-			s := startCopies(t, disks, told, n, peers)
+			s := startMirrors(t, disks, told, n, peers)
 			for _, region := range order {
 				origins[region].addVoter("a-4", added.Public(), "/ip4/10.0.0.9/tcp/4")
 				pass(2 * frameInterval)
@@ -65,11 +69,11 @@ func TestNoRegionTakesAnothersVoter(t *testing.T) {
 				if !access.Place(id).Of("a") || !slices.Contains(access.ForeignVoters("a"), id) {
 					t.Errorf("named by %v in this order, after %d restarts a's voter counts for %v; known voters of a: %d", order, restart, access.Place(id).Regions, len(access.ForeignVoters("a")))
 				}
-				closeCopies(t, s)
-				s = startCopies(t, disks, told, n, peers)
+				closeMirrors(t, s)
+				s = startMirrors(t, disks, told, n, peers)
 				pass(time.Second)
 			}
-			closeCopies(t, s)
+			closeMirrors(t, s)
 		})
 	}
 }
@@ -79,7 +83,7 @@ func TestVotersOfTheLedgerCount(t *testing.T) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(3)
 		n.add("a1", serves(o.server()))
-		s := startCopies(t, newDisks(fed), told, n, map[string][]peer.ID{"a": {"a1"}})
+		s := startMirrors(t, newDisks(fed), told, n, map[string][]peer.ID{"a": {"a1"}})
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "b", Foreign: s.Voters, Logger: quiet()})
 		err := access.SetDocument(fed.Document)
 		if err != nil {
@@ -99,6 +103,6 @@ func TestVotersOfTheLedgerCount(t *testing.T) {
 		if got := access.Listed(id); len(got) != 1 || got[0] != "/ip4/10.0.0.9/tcp/4" {
 			t.Errorf("its addresses: %v", got)
 		}
-		closeCopies(t, s)
+		closeMirrors(t, s)
 	})
 }

@@ -27,7 +27,7 @@ import (
 
 const (
 	leaderTimeout = 5 * time.Second // to find a leader
-	retryEvery    = 50 * time.Millisecond
+	retryInterval = 50 * time.Millisecond
 )
 
 var (
@@ -169,7 +169,7 @@ func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err erro
 		if want, hint, err = r.tryReadIndex(ctx, hint, try, req); err == nil {
 			return want, nil
 		}
-		if periodic.Sleep(ctx, retryEvery) != nil {
+		if periodic.Sleep(ctx, retryInterval) != nil {
 			return want, fmt.Errorf("%w: %w", ErrNoLeader, err)
 		}
 	}

@@ -47,7 +47,7 @@ func newCluster(t *testing.T, size int, tune func(id raft.ServerID, cfg *Config)
 		id := raft.ServerID(fmt.Sprintf("node-%d", i+1))
 		c.ids = append(c.ids, id)
 		c.nodes[id] = c.newNode(id)
-		if err := os.WriteFile(filepath.Join(c.nodes[id].home, FoundingName), nil, fileMode); err != nil {
+		if err := os.WriteFile(filepath.Join(c.nodes[id].home, BootstrapName), nil, fileMode); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -113,8 +113,8 @@ func (r *Region) checkMayPropose(ctx context.Context) bool {
 		return false
 	}
 	if r.replica.size.Load() == 0 {
-		r.gate.refuse(ErrNotFounded)
-		r.foundLedger(ctx)
+		r.gate.refuse(ErrNotBootstrapped)
+		r.bootstrapLedger(ctx)
 	}
 	if ctx.Err() == nil {
 		r.gate.open()
@@ -122,9 +122,9 @@ func (r *Region) checkMayPropose(ctx context.Context) bool {
 	return true
 }
 
-// foundLedger commits the ledger's first entry when every founding voter has started. It tries until that succeeds or
+// bootstrapLedger commits the ledger's first entry when every founding voter has started. It tries until that succeeds or
 // ctx ends.
-func (r *Region) foundLedger(ctx context.Context) {
+func (r *Region) bootstrapLedger(ctx context.Context) {
 	for r.replica.size.Load() == 0 && ctx.Err() == nil {
 		err := r.awaitFounders(ctx, PhaseStarted)
 		if err == nil {
@@ -141,9 +141,9 @@ func (r *Region) foundLedger(ctx context.Context) {
 	}
 }
 
-// withheldSealEvery is the interval between seals while too many wait for certificates and the ledger does not grow.
+// withheldSealInterval is the interval between seals while too many wait for certificates and the ledger does not grow.
 // Each attempt adds an entry to the log, which must not grow without end in an isolated region.
-const withheldSealEvery = time.Minute
+const withheldSealInterval = time.Minute
 
 func (r *Region) seal() {
 	size := r.replica.size.Load()

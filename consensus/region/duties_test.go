@@ -68,7 +68,7 @@ func TestWithheldSealsAreTriedRarely(t *testing.T) {
 			t.Fatal("nothing was withheld")
 		}
 		hold(false)
-		check.Eventually(t, withheldSealEvery+10*time.Second, "the proof to be sealed", n.fake().sealed)
+		check.Eventually(t, withheldSealInterval+10*time.Second, "the proof to be sealed", n.fake().sealed)
 		c.stop()
 	})
 }

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	foundingScanMax    = 64 // a log with more entries has commands, whatever they are
+	bootstrapScanMax   = 64 // a log with more entries has commands, whatever they are
 	bootstrapIndexTerm = 1  // index and term of the first Raft entry
 	logCacheEntries    = 64 // newest Raft entries that stay in memory for followers and this node's state machine; few are longer than 512 KiB
 )
@@ -116,8 +116,10 @@ type boundary struct{ index, term uint64 }
 func newLogStore(w *watchedStore, leading func() bool, stored func(commands bool)) *logStore {
 	o := &overlappedLog{watchedStore: w, allowed: func() bool { return false }}
 	cache, _ := raft.NewLogCache(logCacheEntries, o) // fails only without room for a Raft entry
-	return &logStore{overlappedLog: o, cache: cache, leading: leading, stored: stored,
-		needed: func() uint64 { return 0 }, spare: func() uint64 { return 0 }, cutEarly: func(uint64) {}}
+	return &logStore{
+		overlappedLog: o, cache: cache, leading: leading, stored: stored,
+		needed: func() uint64 { return 0 }, spare: func() uint64 { return 0 }, cutEarly: func(uint64) {},
+	}
 }
 
 var _ raft.MonotonicLogStore = (*logStore)(nil)

@@ -95,7 +95,7 @@ func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {
 	ids := introduce(hosts...)
 	for i, h := range hosts {
 		n := &realNode{id: raft.ServerID(ids[i].String()), home: t.TempDir(), host: h, access: accessFor(t, ids...)}
-		if err := os.WriteFile(filepath.Join(n.home, FoundingName), nil, fileMode); err != nil {
+		if err := os.WriteFile(filepath.Join(n.home, BootstrapName), nil, fileMode); err != nil {
 			t.Fatal(err)
 		}
 		c.nodes = append(c.nodes, n)
@@ -153,7 +153,8 @@ func (c *realRegion) prepare(n *realNode) *Region {
 	for _, o := range c.nodes {
 		founders = append(founders, o.id)
 	}
-	cfg := Config{Home: n.home, Network: HostNetwork(n.host, n.access), Founders: founders, Document: c.fed.Document.Canonical(),
+	cfg := Config{
+		Home: n.home, Network: HostNetwork(n.host, n.access), Founders: founders, Document: c.fed.Document.Canonical(),
 		OpenState: func(dir string) (StateMachine, error) {
 			n.opened++
 			return openReal(dir)

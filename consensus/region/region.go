@@ -83,11 +83,15 @@ func New(cfg Config) (*Region, error) {
 	r.gate.steady = r.clockSteady
 	r.gate.refuse(ErrNotLeader)
 	r.reads.barrier, r.reads.busy = r.barrier, make(chan struct{}, 1)
-	r.snapshots = &snapshots{dir: r.path(snapshotsName), stateDir: r.path(stateName), disk: r.disk, logger: cfg.Logger,
-		verify: cfg.VerifyState, space: cfg.FreeSpace}
-	r.replica = &replica{open: func() (StateMachine, error) { return cfg.OpenState(r.path(stateName)) }, snapshots: r.snapshots,
+	r.snapshots = &snapshots{
+		dir: r.path(snapshotsName), stateDir: r.path(stateName), disk: r.disk, logger: cfg.Logger,
+		verify: cfg.VerifyState, space: cfg.FreeSpace,
+	}
+	r.replica = &replica{
+		open: func() (StateMachine, error) { return cfg.OpenState(r.path(stateName)) }, snapshots: r.snapshots,
 		align: func(p *pointer) error { return r.logs.installed(p) }, limit: applyLimit, fail: r.fail, failed: r.Failed, onConfiguration: r.onConfiguration, onApplied: r.onApplied,
-		onOpened: r.onStateOpened, onCopied: func(dir string) error { return r.texts.LinkTo(dir) }}
+		onOpened: r.onStateOpened, onCopied: func(dir string) error { return r.texts.LinkTo(dir) },
+	}
 	r.snapshots.checkpoint = r.replica.checkpoint
 	return r, nil
 }
@@ -172,8 +176,10 @@ func (r *Region) openHome() error {
 
 // startRaft runs NewRaft in its own goroutine, because logStore.GetLog ends the goroutine if it cannot read the log.
 func (r *Region) startRaft() error {
-	transport := newTransport(transportConfig{Network: r.cfg.Network, Admit: r.admit, RPCTimeout: r.cfg.RPCTimeout,
-		TransferTimeout: r.cfg.ElectionTimeout, Stored: r.logs.await, Receive: r.snapshots.receive, Progress: &r.progress, Logger: r.cfg.Logger, OnRefused: r.cfg.Hooks.RPCRefused})
+	transport := newTransport(transportConfig{
+		Network: r.cfg.Network, Admit: r.admit, RPCTimeout: r.cfg.RPCTimeout,
+		TransferTimeout: r.cfg.ElectionTimeout, Stored: r.logs.await, Receive: r.snapshots.receive, Progress: &r.progress, Logger: r.cfg.Logger, OnRefused: r.cfg.Hooks.RPCRefused,
+	})
 	r.mu.Lock()
 	r.transport = transport
 	r.mu.Unlock()
@@ -301,7 +307,7 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 		r.compared.Store(result.Size)
 		r.sealAfter.Store(nil)
 		if result.Sealed < result.Size {
-			r.sealAfter.Store(new(time.Now().Add(withheldSealEvery)))
+			r.sealAfter.Store(new(time.Now().Add(withheldSealInterval)))
 		}
 	}
 	if a := result.Attested; a != nil && a.Statement == fsm.StatedCertificate && a.Accepted() {

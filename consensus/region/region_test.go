@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestRegionFoundsCommitsAndSurvivesRestart(t *testing.T) {
+func TestRegionBootstrapsCommitsAndSurvivesRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		c.start()

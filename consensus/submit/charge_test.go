@@ -146,7 +146,7 @@ func TestTheThrottleLearnsFromASenderThatHangsUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := castWithOneAddress(t)
 		refusal := fsm.Receipt{Code: pci.RejectRateLimited}
-		refusal.Agent = &outcome.Standing{Until: outcome.Time(time.Now().Add(time.Hour).UnixMilli())}
+		refusal.Agent = &outcome.AgentStatus{Until: outcome.Time(time.Now().Add(time.Hour).UnixMilli())}
 		c.regions[0].answerAll(refusal)
 
 		ctx, hangUp := context.WithTimeout(t.Context(), commitTime/2)

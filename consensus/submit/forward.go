@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 )
 
-const leaderWatchEvery = 100 * time.Millisecond
+const leaderWatchInterval = 100 * time.Millisecond
 
 // calls has the submissions for one node. Up to callsMax calls run at the same time. Submissions that arrive meanwhile share the next call,
 // because a call costs more than a proof in it. Each node has its own calls, so one that hangs does not delay the others. Queue.mu guards the
@@ -132,7 +132,7 @@ func WhileLeads(ctx context.Context, to peer.ID, leader func() peer.ID) (_ conte
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		tick := time.NewTicker(leaderWatchEvery)
+		tick := time.NewTicker(leaderWatchInterval)
 		defer tick.Stop()
 		for {
 			select {

@@ -228,8 +228,10 @@ func TestSubmitHintMustNameAVoter(t *testing.T) {
 func TestSubmitTriesAgain(t *testing.T) {
 	notLeader := fmt.Errorf("%w: %w", region.ErrNotCommitted, region.ErrNotLeader)
 	for _, from := range []int{0, 1} {
-		for name, first := range map[string]error{"not leader": notLeader, "unknown": region.ErrUnknownOutcome,
-			"clock off": fmt.Errorf("%w: %w", region.ErrNotCommitted, region.ErrClockOff)} {
+		for name, first := range map[string]error{
+			"not leader": notLeader, "unknown": region.ErrUnknownOutcome,
+			"clock off": fmt.Errorf("%w: %w", region.ErrNotCommitted, region.ErrClockOff),
+		} {
 			t.Run(fmt.Sprintf("%s, node %d", name, from), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					c := newCast(t, 3, 0, nil)
@@ -254,7 +256,7 @@ func TestSubmitTriesAgain(t *testing.T) {
 }
 
 func TestSubmitGivesUp(t *testing.T) {
-	unavailable := fmt.Errorf("%w: %w", region.ErrNotCommitted, region.ErrNotFounded)
+	unavailable := fmt.Errorf("%w: %w", region.ErrNotCommitted, region.ErrNotBootstrapped)
 	for name, test := range map[string]struct {
 		propose func(ctx context.Context, call int) error
 		want    error

@@ -33,9 +33,9 @@ type throttledAgent struct {
 	breaker outcome.BreakerState
 	limiter *rate.Limiter
 	// The last refusal of the agent's proofs because of its breaker or quota. until is zero if there was none.
-	until    time.Time
-	reason   string
-	standing *outcome.Standing
+	until  time.Time
+	reason string
+	status *outcome.AgentStatus
 }
 
 func (t *throttle) learn(e *pci.Envelope, r *fsm.Receipt) {
@@ -61,7 +61,7 @@ func (t *throttle) learn(e *pci.Envelope, r *fsm.Receipt) {
 		}
 		t.agents[e.Sender.PublicKey] = a
 	}
-	a.until, a.reason, a.standing = r.Agent.Until.Time(), r.Reason, r.Agent
+	a.until, a.reason, a.status = r.Agent.Until.Time(), r.Reason, r.Agent
 }
 
 // forgive forgets the refusals and renews the bursts, after the region has adopted a document. Its constitution may have lifted the limits.
@@ -130,11 +130,13 @@ func (q *Queue) holdsBack(e *pci.Envelope, receipt *fsm.Receipt) bool {
 		*receipt = first
 		return true
 	}
-	*receipt = fsm.Receipt{Digest: e.Digest(), EnvelopeID: e.EnvelopeID, Code: pci.RejectRateLimited, Region: q.cfg.Access.Region(),
+	*receipt = fsm.Receipt{
+		Digest: e.Digest(), EnvelopeID: e.EnvelopeID, Code: pci.RejectRateLimited, Region: q.cfg.Access.Region(),
 		Action: e.Payload.Action, AgentID: e.Sender.AgentID,
-		Reason: fmt.Sprintf("agent %.80q is %v, so this node accepts only %d of its proofs a second; `bizra agent show` shows until when", e.Sender.AgentID, by.breaker, throttledPerSecond)}
+		Reason: fmt.Sprintf("agent %.80q is %v, so this node accepts only %d of its proofs a second; `bizra agent show` shows until when", e.Sender.AgentID, by.breaker, throttledPerSecond),
+	}
 	if time.Now().Before(by.until) {
-		receipt.Reason, receipt.Agent = by.reason, by.standing
+		receipt.Reason, receipt.Agent = by.reason, by.status
 	}
 	return true
 }

@@ -26,7 +26,7 @@ func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 			for i, e := range proposed[len(proposed)-1] {
 				receipts[i] = fsm.Receipt{Digest: e.Digest(), HasEntry: true}
 				if time.Now().Before(until) {
-					receipts[i] = fsm.Receipt{Digest: e.Digest(), AgentID: "alice", Code: pci.RejectRateLimited, Reason: "quota", Details: outcome.Details{Agent: &outcome.Standing{Until: outcome.Time(until.UnixMilli())}}}
+					receipts[i] = fsm.Receipt{Digest: e.Digest(), AgentID: "alice", Code: pci.RejectRateLimited, Reason: "quota", Details: outcome.Details{Agent: &outcome.AgentStatus{Until: outcome.Time(until.UnixMilli())}}}
 				}
 			}
 			return receipts, nil

@@ -25,7 +25,8 @@ import (
 func TestOutcomesSurviveTheWire(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		outcomes := []Decided{{Receipt: *receipts().Draw(t, "receipt")}, {Reject: &pci.Reject{
-			Code: pci.Code(rapid.Uint16Range(1, 200).Draw(t, "code")), Detail: rapid.StringN(0, 100, detailBytesMax).Draw(t, "detail")}}}
+			Code: pci.Code(rapid.Uint16Range(1, 200).Draw(t, "code")), Detail: rapid.StringN(0, 100, detailBytesMax).Draw(t, "detail"),
+		}}}
 		b, err := p2p.Marshal(&submitResponse{Outcomes: toWire(outcomes)})
 		if err != nil {
 			t.Fatal(err)
@@ -84,15 +85,21 @@ func fill(t *rapid.T, name string, f reflect.Value) {
 // The largest possible answer must fit into a message.
 func TestLargestResponseFits(t *testing.T) {
 	long := func(n int) string { return strings.Repeat("x", n) }
-	receipt := fsm.Receipt{EnvelopeID: long(36), Reason: long(512), Region: long(63), HasEntry: true, Index: 1 << 60, TimeMillis: 1 << 60,
-		Action: long(64), AgentID: long(256), Repeated: true, RuleMessage: long(constitution.MessageBytesMax)}
-	receipt.Details = outcome.Details{Session: long(128), Head: long(64), State: long(16), NTU: &ntu.State{Belief: 0.1, Entropy: 0.1, Potential: 0.1},
-		Ruling: &outcome.Ruling{Rule: long(constitution.NameBytesMax), Decision: effect.Deny, Effect: effect.Effect{Does: "delete", What: "personal", Where: "temporary", Whole: true, Lost: true, Labels: effect.Labels(long(effect.LabelsMax * (effect.LabelBytesMax + 1)))},
-			Approval: outcome.ApprovalSigned, Approver: long(256)},
+	receipt := fsm.Receipt{
+		EnvelopeID: long(36), Reason: long(512), Region: long(63), HasEntry: true, Index: 1 << 60, TimeMillis: 1 << 60,
+		Action: long(64), AgentID: long(256), Repeated: true, RuleMessage: long(constitution.MessageBytesMax),
+	}
+	receipt.Details = outcome.Details{
+		Session: long(128), Head: long(64), State: long(16), NTU: &ntu.State{Belief: 0.1, Entropy: 0.1, Potential: 0.1},
+		Ruling: &outcome.RuleDecision{
+			Rule: long(constitution.NameBytesMax), Verdict: effect.Deny, Effect: effect.Effect{Does: "delete", What: "personal", Where: "temporary", Whole: true, Lost: true, Labels: effect.Labels(long(effect.LabelsMax * (effect.LabelBytesMax + 1)))},
+			Approval: outcome.ApprovalSigned, Approver: long(256),
+		},
 		Budget: &outcome.Budget{Left: budget.Remaining{Tokens: 1 << 60}, Allocated: &budget.Allocation{Tokens: 1 << 60}, Over: &outcome.BudgetOver{Part: "tokens", Asked: 1 << 60}},
-		Agent:  &outcome.Standing{Outcomes: 1 << 60, MeasuredSNR: 0.1, ClaimMax: 0.1, EnoughFrom: 1 << 60, Reputation: 0.1, Until: 1 << 60}}
+		Agent:  &outcome.AgentStatus{Outcomes: 1 << 60, MeasuredSNR: 0.1, ClaimMax: 0.1, EnoughFrom: 1 << 60, Reputation: 0.1, Until: 1 << 60},
+	}
 	gap := fate.Gap{Part: fate.PartToxicity, Gain: 0.1, Composite: 0.1, Least: 0.1}
-	receipt.Fate = &fate.Assessment{Composite: 0.1, Threshold: 0.1, Gaps: slices.Repeat([]fate.Gap{gap}, 13)} // one for each part
+	receipt.Fate = &fate.ScoreDecision{Composite: 0.1, Threshold: 0.1, Gaps: slices.Repeat([]fate.Gap{gap}, 13)} // one for each part
 	receipt.Fate.Gaps[0].Words = slices.Repeat([]string{"xy"}, fate.IntentBytesMax/3)
 	for name, o := range map[string]Decided{"receipt": {Receipt: receipt}, "refusal": {Reject: &pci.Reject{Code: 1, Detail: long(10 * detailBytesMax)}}} {
 		outcomes := make([]Decided, ProofsMax)

@@ -63,14 +63,16 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		founders = append(founders, raft.ServerID(id.String()))
 	}
 	l.asker = &Asker{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
-	l.region, err = region.New(region.Config{Home: l.home, Network: region.HostNetwork(n.Host, n.Access), Founders: founders,
+	l.region, err = region.New(region.Config{
+		Home: l.home, Network: region.HostNetwork(n.Host, n.Access), Founders: founders,
 		Document: net.Fed.Document.Canonical(), OpenState: l.openState, VerifyState: func(context.Context, string, fsm.Progress) (uint64, error) { return 0, nil },
 		AskPeer: l.asker.Peer, Wall: time.Now,
 		KnownVoter: func(raft.ServerID) bool { return false }, MayVote: func(context.Context, uint64) error { return nil },
 		PeerText: func(id raft.ServerID) string { return string(id) }, OnFailure: func(error) {}, OnApplied: l.applied, Logger: quiet,
 		Hooks:            region.Hooks{RPCRefused: func(raft.ServerID, error) {}, Leading: func(bool) {}, ClockOff: func(time.Duration) {}, Snapshot: func(time.Duration, error) {}},
 		HeartbeatTimeout: 400 * time.Millisecond, ElectionTimeout: 400 * time.Millisecond, LeaseTimeout: 300 * time.Millisecond,
-		CommitTimeout: 20 * time.Millisecond, SealInterval: 100 * time.Millisecond, PhaseInterval: 50 * time.Millisecond})
+		CommitTimeout: 20 * time.Millisecond, SealInterval: 100 * time.Millisecond, PhaseInterval: 50 * time.Millisecond,
+	})
 	fail(err)
 	voters := func() ([]peer.ID, bool) {
 		ids := RaftVoters(l.region.Configuration())
@@ -78,16 +80,22 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 	}
 	n.Voters.Store(&voters)
 	serveStatus(t, n, StatusConfig{Raft: l.region.Status, Read: l.stale})
-	compare := SealsConfig{Self: n.ID(), Voters: func() []peer.ID { return RaftVoters(l.region.Configuration()) },
-		Read: l.stale, Ask: l.asker.Seals, OnDiverged: func(d *Divergence) { l.diverged.Store(d) }, OnAgreed: func(int64) {}, Logger: quiet}
+	compare := SealsConfig{
+		Self: n.ID(), Voters: func() []peer.ID { return RaftVoters(l.region.Configuration()) },
+		Read: l.stale, Ask: l.asker.Seals, OnDiverged: func(d *Divergence) { l.diverged.Store(d) }, OnAgreed: func(int64) {}, Logger: quiet,
+	}
 	l.seals = NewSeals(compare)
 	compare.Read, compare.Ask = WithheldReader(l.stale), l.asker.Withheld
 	l.withheld = NewSeals(compare)
 	keys := KeySender{Host: n.Host, Region: "a", Read: LinearizableReader(l.region), Keys: keysOf(net.Fed, "a"), Configuration: l.region.Configuration}
-	l.voters = New(Config{Region: l.region, Read: LinearizableReader(l.region), Stale: l.stale, Ask: l.asker.Status,
-		SendKeys: keys.SendKeys, Learn: func(peer.ID, []string) {}, Logger: quiet, every: 100 * time.Millisecond, retryMin: 200 * time.Millisecond})
-	l.queue = submit.New(submit.Config{Host: n.Host, Access: n.Access, Region: func() submit.Region { return l.region }, Voters: net.VoterIDs,
-		Committed: func(int, time.Duration) {}, Overloaded: func(int) {}})
+	l.voters = New(Config{
+		Region: l.region, Read: LinearizableReader(l.region), Stale: l.stale, Ask: l.asker.Status,
+		SendKeys: keys.SendKeys, Learn: func(peer.ID, []string) {}, Logger: quiet, interval: 100 * time.Millisecond, retryMin: 200 * time.Millisecond,
+	})
+	l.queue = submit.New(submit.Config{
+		Host: n.Host, Access: n.Access, Region: func() submit.Region { return l.region }, Voters: net.VoterIDs,
+		Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
+	})
 	l.closers = []func() error{l.queue.Close, l.voters.Close, l.region.Close, l.seals.Close, l.withheld.Close, n.Host.Close}
 	t.Cleanup(l.close)
 	return l
@@ -177,12 +185,14 @@ func (l *liveNode) applied(_ uint64, r *fsm.Result) {
 func (l *liveNode) serveKeys() {
 	l.t.Helper()
 	home := RaftNone
-	s, err := ServeKeys(l.Host, l.Access, KeysConfig{Region: "a", Read: l.stale, Entries: func() int64 { return 0 }, Logger: slog.New(slog.DiscardHandler), Home: func() (RaftHistory, error) { return home, nil },
+	s, err := ServeKeys(l.Host, l.Access, KeysConfig{
+		Region: "a", Read: l.stale, Entries: func() int64 { return 0 }, Logger: slog.New(slog.DiscardHandler), Home: func() (RaftHistory, error) { return home, nil },
 		Own: noKeys, Store: func(RegionKeys) error { return nil },
 		StartAsAdded: func(ctx context.Context, senders []raft.ServerID) error {
 			home = RaftAdded
 			return l.start(func() error { return l.region.StartAsAdded(ctx, senders) })
-		}})
+		},
+	})
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -212,7 +222,7 @@ func startVoters(t *testing.T, nodes []*liveNode) {
 	t.Helper()
 	results := make(chan error, len(nodes))
 	for _, l := range nodes {
-		if err := os.WriteFile(filepath.Join(l.home, region.FoundingName), nil, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(l.home, region.BootstrapName), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		go func() { results <- l.start(func() error { return l.region.Start(t.Context()) }) }()

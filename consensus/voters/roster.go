@@ -179,8 +179,8 @@ func (ro *Roster) unlisted() bool {
 func (ro *Roster) CanCatchUp() error {
 	switch r := ro.Raft(); {
 	case r == nil:
-	case r.Phase() == region.PhaseFounding:
-		return region.ErrNotFounded
+	case r.Phase() == region.PhaseBootstrap:
+		return region.ErrNotBootstrapped
 	case ro.Removed(r):
 		return ErrRemoved
 	}

@@ -95,10 +95,10 @@ func TestStatusWithoutState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := testhosts.InMemory(t, 3, 0)
 		none := func(context.Context, func(StateView) error) error { return errors.New("no state yet") }
-		serveStatus(t, net.Nodes[0], StatusConfig{Read: none, Raft: func() region.ReplicaStatus { return region.ReplicaStatus{Phase: region.PhaseFounding} }})
+		serveStatus(t, net.Nodes[0], StatusConfig{Read: none, Raft: func() region.ReplicaStatus { return region.ReplicaStatus{Phase: region.PhaseBootstrap} }})
 		asker := serveStatus(t, net.Nodes[1], StatusConfig{Read: none})
 		s, err := asker.Status(t.Context(), net.Nodes[0].ID(), 0)
-		if err != nil || s.ClockMillis == 0 || s.Phase != region.PhaseFounding || len(s.Seals) != 0 {
+		if err != nil || s.ClockMillis == 0 || s.Phase != region.PhaseBootstrap || len(s.Seals) != 0 {
 			t.Errorf("%+v, %v", s, err)
 		}
 	})

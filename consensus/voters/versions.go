@@ -19,8 +19,8 @@ import (
 
 const (
 	// VersionsFirstPoll is the delay before the first [Versions.Poll]. It gives the other voters and regions time to report their versions.
-	VersionsFirstPoll = time.Minute
-	versionsPollEvery = 30 * time.Second
+	VersionsFirstPoll    = time.Minute
+	versionsPollInterval = 30 * time.Second
 )
 
 // VersionRaft is the part of region.Region that [Versions] uses.
@@ -130,7 +130,7 @@ func (v *Versions) Poll() time.Duration {
 	s, err := v.Status()
 	if err != nil {
 		v.Logger.Warn("cannot read the state version in force", "error", err)
-		return versionsPollEvery
+		return versionsPollInterval
 	}
 	about := strings.Join(s.WaitsFor, ", ")
 	if s.Newer > 0 {
@@ -150,5 +150,5 @@ func (v *Versions) Poll() time.Duration {
 			v.Logger.Info("a new state version is in force", "state_version", s.InForce+1)
 		}
 	}
-	return versionsPollEvery
+	return versionsPollInterval
 }

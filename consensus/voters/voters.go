@@ -60,7 +60,7 @@ type Config struct {
 	Learn  func(p peer.ID, addresses []string)
 	Logger *slog.Logger
 
-	every, retryMin time.Duration // changed by tests
+	interval, retryMin time.Duration // changed by tests
 }
 
 // Voters changes Raft's configuration to the voters listed in the replicated state. It runs on every node, but only the leader acts, one
@@ -94,7 +94,7 @@ type transfer struct {
 
 // New starts the loop. Close ends it.
 func New(cfg Config) *Voters {
-	cfg.every, cfg.retryMin = cmp.Or(cfg.every, time.Second), cmp.Or(cfg.retryMin, time.Second)
+	cfg.interval, cfg.retryMin = cmp.Or(cfg.interval, time.Second), cmp.Or(cfg.retryMin, time.Second)
 	v := &Voters{cfg: cfg, self: cfg.Region.ID(), wake: make(chan struct{}, 1), attempts: make(map[raft.ServerID]attempt)}
 	v.ctx, v.cancel = context.WithCancel(context.Background())
 	v.wg.Go(v.run)
@@ -128,7 +128,7 @@ func (v *Voters) Obstacle(id raft.ServerID) string {
 }
 
 func (v *Voters) run() {
-	tick := time.NewTicker(v.cfg.every)
+	tick := time.NewTicker(v.cfg.interval)
 	defer tick.Stop()
 	for {
 		for v.ctx.Err() == nil && v.step() {
@@ -219,7 +219,7 @@ func (v *Voters) try(c change, ws []wanted, config []raft.Server) bool {
 	}
 	n.detail = err.Error()
 	if errors.Is(err, ErrNotCaughtUp) {
-		n.failures, n.next = 0, time.Now().Add(v.cfg.every/2)
+		n.failures, n.next = 0, time.Now().Add(v.cfg.interval/2)
 	} else {
 		n.failures++
 		n.next = time.Now().Add(periodic.Backoff(v.cfg.retryMin, changeRetryMax, n.failures))

@@ -20,16 +20,16 @@ type Case struct {
 	Line    int
 	Name    string
 	Effects []effect.Effect
-	Expect  effect.Decision
+	Expect  effect.Verdict
 	Rule    string // the rule that should decide; "" means any
 }
 
 // Result is a case and the decision that the rules made.
 type Result struct {
-	Case    Case
-	Verdict effect.RuleVerdict
-	Rule    string // that decided; "" if none did
-	OK      bool
+	Case     Case
+	Decision effect.Decision
+	Rule     string // that decided; "" if none did
+	OK       bool
 }
 
 // String names the case, the decision and the decision expected.
@@ -40,18 +40,18 @@ func (r Result) String() string {
 		}
 		return " by rule " + rule
 	}
-	return fmt.Sprintf("%s:%d: %s: %s%s, want %s%s", r.Case.File, r.Case.Line, r.Case.Name, r.Verdict.Decision, by(r.Rule), r.Case.Expect, by(r.Case.Rule))
+	return fmt.Sprintf("%s:%d: %s: %s%s, want %s%s", r.Case.File, r.Case.Line, r.Case.Name, r.Decision.Verdict, by(r.Rule), r.Case.Expect, by(r.Case.Rule))
 }
 
 // Run applies the rules to each case. The results are in the same order.
 func (c *Constitution) Run(cases []Case) []Result {
 	results := make([]Result, len(cases))
 	for i, one := range cases {
-		r := Result{Case: one, Verdict: effect.Decide(c.Rules, one.Effects)}
-		if r.Verdict.Rule >= 0 {
-			r.Rule = c.Rules[r.Verdict.Rule].Name
+		r := Result{Case: one, Decision: effect.Decide(c.Rules, one.Effects)}
+		if r.Decision.Rule >= 0 {
+			r.Rule = c.Rules[r.Decision.Rule].Name
 		}
-		r.OK = r.Verdict.Decision == one.Expect && (one.Rule == "" || one.Rule == r.Rule)
+		r.OK = r.Decision.Verdict == one.Expect && (one.Rule == "" || one.Rule == r.Rule)
 		results[i] = r
 	}
 	return results
@@ -124,7 +124,7 @@ func parseCases(text []byte) ([]Case, Problems) {
 		m.text("rule", &c.Rule, NameBytesMax)
 		var expect string
 		if m.text("expect", &expect, NameBytesMax); expect != "" {
-			if c.Expect = effect.Decision(expect); c.Expect != effect.Allow && c.Expect != effect.Ask && c.Expect != effect.Deny {
+			if c.Expect = effect.Verdict(expect); c.Expect != effect.Allow && c.Expect != effect.Ask && c.Expect != effect.Deny {
 				r.fault(m.get("expect"), m.member("expect"), "%q is not a decision: it must be allow, ask or deny", shortened(expect))
 			}
 		}

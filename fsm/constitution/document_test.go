@@ -25,13 +25,17 @@ func TestDefault(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := constitution.Thresholds{IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000, NonceWindowMillis: 300_000,
-		MeasuredSNRMargin: 0.10, MeasuredAfter: 20}
+	want := constitution.Thresholds{
+		IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000, NonceWindowMillis: 300_000,
+		MeasuredSNRMargin: 0.10, MeasuredAfter: 20,
+	}
 	if c.Thresholds != want {
 		t.Errorf("thresholds %+v", c.Thresholds)
 	}
-	if c.Limits != (constitution.Limits{RefusalsPerMinute: 60, StateMismatchesPerMinute: 6_000,
-		ProofsPerMinute: 60_000, ProofsPerDay: 500_000, BytesPerMinute: 128 << 20, BytesPerDay: 1 << 30}) {
+	if c.Limits != (constitution.Limits{
+		RefusalsPerMinute: 60, StateMismatchesPerMinute: 6_000,
+		ProofsPerMinute: 60_000, ProofsPerDay: 500_000, BytesPerMinute: 128 << 20, BytesPerDay: 1 << 30,
+	}) {
 		t.Errorf("limits %+v", c.Limits)
 	}
 	if c.Composite.Rule != constitution.Product || c.Composite.Weights != (constitution.Weights{Fidelity: 1, Accountability: 1, Transparency: 1, Ethics: 1}) {
@@ -259,21 +263,33 @@ func TestCanonicalRoundTrip(t *testing.T) {
 		quota := rapid.Int64Range(1, 1_000_000_000)
 		text := rapid.StringMatching(`[^\s\pZ\pC\x{fffd}]{1,20}`)
 		c := constitution.Constitution{
-			Thresholds: constitution.Thresholds{IhsanMin: score.Draw(rt, "ihsan"), SNRMin: score.Draw(rt, "snr"), FateMin: rapid.Float64Range(0.001, 1).Draw(rt, "fate"),
-				TimestampWindowMillis: window, NonceWindowMillis: 2*window + 1, MeasuredSNRMargin: score.Draw(rt, "margin"), MeasuredAfter: rapid.Int64Range(0, 1_000_000).Draw(rt, "after")},
-			Limits: constitution.Limits{RefusalsPerMinute: rapid.Int64Range(1, 1_000_000).Draw(rt, "refusals"),
+			Thresholds: constitution.Thresholds{
+				IhsanMin: score.Draw(rt, "ihsan"), SNRMin: score.Draw(rt, "snr"), FateMin: rapid.Float64Range(0.001, 1).Draw(rt, "fate"),
+				TimestampWindowMillis: window, NonceWindowMillis: 2*window + 1, MeasuredSNRMargin: score.Draw(rt, "margin"), MeasuredAfter: rapid.Int64Range(0, 1_000_000).Draw(rt, "after"),
+			},
+			Limits: constitution.Limits{
+				RefusalsPerMinute:        rapid.Int64Range(1, 1_000_000).Draw(rt, "refusals"),
 				StateMismatchesPerMinute: rapid.Int64Range(1, 1_000_000).Draw(rt, "mismatches"), OpenRegistration: rapid.Bool().Draw(rt, "open"),
 				ProofsPerMinute: quota.Draw(rt, "proofs a minute"), ProofsPerDay: quota.Draw(rt, "proofs a day"),
-				BytesPerMinute: quota.Draw(rt, "bytes a minute"), BytesPerDay: 1 << 50},
-			Breaker: constitution.Breaker{After: 1, ThrottleBelow: rapid.Float64Range(0.1, 0.5).Draw(rt, "throttle"), MuteBelow: 0.1, RestoreAbove: rapid.Float64Range(0.6, 0.8).Draw(rt, "restore"),
-				ThrottledPerMinute: 2, MuteAfter: 3, MuteMillis: rapid.Int64Range(1_000, 5_000).Draw(rt, "mute"), MuteMillisMax: 6_000, ProbationFailures: 4},
-			Composite: constitution.Composite{Rule: constitution.Geometric,
+				BytesPerMinute: quota.Draw(rt, "bytes a minute"), BytesPerDay: 1 << 50,
+			},
+			Breaker: constitution.Breaker{
+				After: 1, ThrottleBelow: rapid.Float64Range(0.1, 0.5).Draw(rt, "throttle"), MuteBelow: 0.1, RestoreAbove: rapid.Float64Range(0.6, 0.8).Draw(rt, "restore"),
+				ThrottledPerMinute: 2, MuteAfter: 3, MuteMillis: rapid.Int64Range(1_000, 5_000).Draw(rt, "mute"), MuteMillisMax: 6_000, ProbationFailures: 4,
+			},
+			Composite: constitution.Composite{
+				Rule:     constitution.Geometric,
 				Weights:  constitution.Weights{Fidelity: weight.Draw(rt, "f"), Accountability: weight.Draw(rt, "a"), Transparency: weight.Draw(rt, "t"), Ethics: weight.Draw(rt, "e")},
-				Fidelity: rapid.SampledFrom([]string{constitution.FidelityOfEffects, constitution.FidelityOfWords}).Draw(rt, "fidelity")},
+				Fidelity: rapid.SampledFrom([]string{constitution.FidelityOfEffects, constitution.FidelityOfWords}).Draw(rt, "fidelity"),
+			},
 			Labels: map[string][]string{"b": {text.Draw(rt, "pattern")}, "a": {"*"}},
-			Rules: []effect.Rule{{Name: "r", Decision: rapid.SampledFrom([]effect.Decision{effect.Ask, effect.Deny}).Draw(rt, "decision"), Message: text.Draw(rt, "message"),
-				Match: effect.Match{Does: some(rt, effect.Verbs()), What: some(rt, effect.Things()), Where: some(rt, effect.Places()), Label: some(rt, []string{"a", "b"}),
-					UnlessLabel: some(rt, []string{"c", "d"}), Whole: true, Lost: rapid.Bool().Draw(rt, "lost")}}},
+			Rules: []effect.Rule{{
+				Name: "r", Decision: rapid.SampledFrom([]effect.Verdict{effect.Ask, effect.Deny}).Draw(rt, "decision"), Message: text.Draw(rt, "message"),
+				Match: effect.Match{
+					Does: some(rt, effect.Verbs()), What: some(rt, effect.Things()), Where: some(rt, effect.Places()), Label: some(rt, []string{"a", "b"}),
+					UnlessLabel: some(rt, []string{"c", "d"}), Whole: true, Lost: rapid.Bool().Draw(rt, "lost"),
+				},
+			}},
 		}
 		again, err := constitution.ParseCanonical(c.Canonical())
 		if err != nil {
@@ -304,8 +320,10 @@ func some(rt *rapid.T, values []string) []string {
 
 func FuzzParse(f *testing.F) {
 	f.Add(constitution.DefaultText()[:1500])
-	for _, s := range []string{"version: 3\n", "version: 3\nrules: [{name: a, deny: {does: read}, message: m}]", "a: &x [*x]", "<<: {}", "!!binary x", "[[[[", "version: 3\nlabels: {t: ['*a*', b]}",
-		"version: 3\r\n", "\xff", "? {a: b}\n: c", "version: 3\n---\nversion: 3", "%YAML 1.1\n---\n", "version: 3\nrules:\n- ask: {what: []}\n", "\t"} {
+	for _, s := range []string{
+		"version: 3\n", "version: 3\nrules: [{name: a, deny: {does: read}, message: m}]", "a: &x [*x]", "<<: {}", "!!binary x", "[[[[", "version: 3\nlabels: {t: ['*a*', b]}",
+		"version: 3\r\n", "\xff", "? {a: b}\n: c", "version: 3\n---\nversion: 3", "%YAML 1.1\n---\n", "version: 3\nrules:\n- ask: {what: []}\n", "\t",
+	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -20,7 +20,7 @@ rules:
 		return
 	}
 	for _, e := range []effect.Effect{{Does: "delete", What: "files", Where: "project"}, {Does: "delete", What: "files", Where: "home"}} {
-		fmt.Printf("%v: %s\n", e, effect.Decide(c.Rules, []effect.Effect{e}).Decision)
+		fmt.Printf("%v: %s\n", e, effect.Decide(c.Rules, []effect.Effect{e}).Verdict)
 	}
 	// Output:
 	// delete files: allow

@@ -79,14 +79,14 @@ func TestDecide(t *testing.T) {
 	production := effect.Effect{Does: "write", What: "service", Where: "remote", Labels: "production"}
 	for name, c := range map[string]struct {
 		effects []effect.Effect
-		want    effect.RuleVerdict
+		want    effect.Decision
 	}{
-		"nothing matches":           {[]effect.Effect{{Does: "read", What: "files", Where: "project"}}, effect.RuleVerdict{Decision: effect.Allow, Rule: -1, Effect: -1}},
-		"no effects":                {nil, effect.RuleVerdict{Decision: effect.Allow, Rule: -1, Effect: -1}},
-		"a person decides":          {[]effect.Effect{edits}, effect.RuleVerdict{Decision: effect.Ask, Rule: 0, Effect: 0}},
-		"the strictest answer wins": {[]effect.Effect{edits, home}, effect.RuleVerdict{Decision: effect.Deny, Rule: 1, Effect: 1}},
-		"a part is not the whole":   {[]effect.Effect{{Does: "delete", What: "files", Where: "system"}}, effect.RuleVerdict{Decision: effect.Allow, Rule: -1, Effect: -1}},
-		"a label":                   {[]effect.Effect{production}, effect.RuleVerdict{Decision: effect.Ask, Rule: 3, Effect: 0}},
+		"nothing matches":           {[]effect.Effect{{Does: "read", What: "files", Where: "project"}}, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
+		"no effects":                {nil, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
+		"a person decides":          {[]effect.Effect{edits}, effect.Decision{Verdict: effect.Ask, Rule: 0, Effect: 0}},
+		"the strictest answer wins": {[]effect.Effect{edits, home}, effect.Decision{Verdict: effect.Deny, Rule: 1, Effect: 1}},
+		"a part is not the whole":   {[]effect.Effect{{Does: "delete", What: "files", Where: "system"}}, effect.Decision{Verdict: effect.Allow, Rule: -1, Effect: -1}},
+		"a label":                   {[]effect.Effect{production}, effect.Decision{Verdict: effect.Ask, Rule: 3, Effect: 0}},
 	} {
 		if got := effect.Decide(rules, c.effects); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
@@ -154,7 +154,7 @@ func TestEveryLabelCounts(t *testing.T) {
 	for _, c := range []struct {
 		match  effect.Match
 		labels effect.Labels
-		want   effect.Decision
+		want   effect.Verdict
 	}{
 		{production, "billing production web", effect.Deny},
 		{production, "billing pre-production", effect.Allow},
@@ -164,7 +164,7 @@ func TestEveryLabelCounts(t *testing.T) {
 		{unlessSmall, "", effect.Deny},
 	} {
 		rules := []effect.Rule{{Decision: effect.Deny, Match: c.match}}
-		got := effect.Decide(rules, []effect.Effect{{Labels: c.labels}}).Decision
+		got := effect.Decide(rules, []effect.Effect{{Labels: c.labels}}).Verdict
 		if got != c.want {
 			t.Errorf("%+v with the labels %q: got %s, want %s", c.match, c.labels, got, c.want)
 		}

@@ -5,20 +5,20 @@ import (
 	"slices"
 )
 
-// Decision is the answer to a call.
-type Decision string
+// Verdict is the answer to a call.
+type Verdict string
 
 // The decisions, from the mildest to the strictest.
 const (
-	Allow Decision = "allow"
-	Ask   Decision = "ask" // a person decides
-	Deny  Decision = "deny"
+	Allow Verdict = "allow"
+	Ask   Verdict = "ask" // a person decides
+	Deny  Verdict = "deny"
 )
 
 // Stricter reports whether d is stricter than other.
-func (d Decision) Stricter(other Decision) bool { return d.rank() > other.rank() }
+func (d Verdict) Stricter(other Verdict) bool { return d.rank() > other.rank() }
 
-func (d Decision) rank() int {
+func (d Verdict) rank() int {
 	switch d {
 	case Deny:
 		return 2
@@ -91,34 +91,34 @@ func (m *Match) Validate() error {
 // Rule decides about calls that have an effect that it matches.
 type Rule struct {
 	Name     string
-	Decision Decision // [Ask] or [Deny]
+	Decision Verdict // [Ask] or [Deny]
 	Match    Match
 	Message  string // tells the person and the agent what is wrong, and what would pass
 }
 
-// RuleVerdict is the decision about a call.
-type RuleVerdict struct {
-	Decision Decision
-	Rule     int // index of the rule that decided; -1 if none matched
-	Effect   int // index of the effect that it matched; -1 if none matched
+// Decision is the decision about a call.
+type Decision struct {
+	Verdict Verdict
+	Rule    int // index of the rule that decided; -1 if none matched
+	Effect  int // index of the effect that it matched; -1 if none matched
 }
 
 // Decide returns the strictest decision of the rules that match an effect. If several are equally strict, the first rule
 // counts. If no rule matches, the call is allowed.
-func Decide(rules []Rule, effects []Effect) RuleVerdict {
+func Decide(rules []Rule, effects []Effect) Decision {
 	labels := make([][]string, 0, Max)
 	for i := range effects {
 		labels = append(labels, effects[i].Labels.Names())
 	}
 
-	v := RuleVerdict{Decision: Allow, Rule: -1, Effect: -1}
+	v := Decision{Verdict: Allow, Rule: -1, Effect: -1}
 	for i := range rules {
-		if !rules[i].Decision.Stricter(v.Decision) {
+		if !rules[i].Decision.Stricter(v.Verdict) {
 			continue
 		}
 		for at := range effects {
 			if rules[i].Match.matches(&effects[at], labels[at]) {
-				v = RuleVerdict{Decision: rules[i].Decision, Rule: i, Effect: at}
+				v = Decision{Verdict: rules[i].Decision, Rule: i, Effect: at}
 				break
 			}
 		}

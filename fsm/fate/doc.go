@@ -9,7 +9,7 @@
 //
 // Fidelity can compare the operation's effects with its type instead ([Operation.ByEffects]): 1 if the type covers them, otherwise 0.
 //
-// A [Policy] combines the scores to one number, as a product or a weighted geometric mean, and compares it with a threshold. The [Assessment]
+// A [Policy] combines the scores to one number, as a product or a weighted geometric mean, and compares it with a threshold. The [ScoreDecision]
 // of a refused operation lists what to change.
 //
 // Words are separated by white space or `_` and compared in lower case. The package has its own copy of the Unicode 15.0 tables, so that

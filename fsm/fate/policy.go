@@ -37,8 +37,10 @@ const (
 )
 
 //nolint:gochecknoglobals // constant
-var names = enum.Names[Dimension]{Kind: "dimension", List: []string{Fidelity: "fidelity", Accountability: "accountability",
-	Transparency: "transparency", Ethics: "ethics"}}
+var names = enum.Names[Dimension]{Kind: "dimension", List: []string{
+	Fidelity: "fidelity", Accountability: "accountability",
+	Transparency: "transparency", Ethics: "ethics",
+}}
 
 func (d Dimension) String() string { return names.String(d) }
 
@@ -174,8 +176,8 @@ func (p *Policy) Passes(composite float64) bool {
 	return p.rule != 0 && composite >= p.threshold-Tolerance
 }
 
-// Assessment is the result of judging an operation.
-type Assessment struct {
+// ScoreDecision is the result of judging an operation.
+type ScoreDecision struct {
 	Scores    Scores    `json:"scores"`
 	Composite float64   `json:"composite"`
 	Threshold float64   `json:"threshold"`
@@ -186,7 +188,7 @@ type Assessment struct {
 }
 
 // Judge scores an operation and decides whether it may happen. It allocates only to explain a refusal.
-func (p *Policy) Judge(o *Operation) (v Assessment) {
+func (p *Policy) Judge(o *Operation) (v ScoreDecision) {
 	s := o.Scores()
 	composite := p.Composite(s)
 	v.Scores, v.Composite, v.Threshold, v.Weakest, v.Passed = s, composite, p.threshold, s.Weakest(), p.Passes(composite)

@@ -29,37 +29,39 @@ type Threshold struct {
 	Passed  bool    `json:"passed"`
 }
 
-// Decision names the first gate that refuses a proof.
-type Decision string
+// DecidedBy names the first gate that refuses a proof.
+type DecidedBy string
 
 // The decisions, in the order of the gates.
 const (
-	ByIhsan      Decision = "ihsan_score"
-	BySNR        Decision = "snr_score"
-	ByPolicyHash Decision = "policy_hash"
-	ByRule       Decision = "rule" // a rule about effects, or missing effects
-	ByScores     Decision = "fate" // the composite of the four scores
-	ByNone       Decision = "none" // no gate refuses it
+	ByIhsan      DecidedBy = "ihsan_score"
+	BySNR        DecidedBy = "snr_score"
+	ByPolicyHash DecidedBy = "policy_hash"
+	ByRule       DecidedBy = "rule" // a rule about effects, or missing effects
+	ByScores     DecidedBy = "fate" // the composite of the four scores
+	ByNone       DecidedBy = "none" // no gate refuses it
 )
 
-// Verdict is the result of [Predict].
-type Verdict struct {
-	Decision    Decision
+// Decision is the result of [Predict].
+type Decision struct {
+	DecidedBy   DecidedBy
 	Ihsan, SNR  Threshold
 	PolicyHash  string // of the constitution
 	HashDiffers bool   // the proof names another one
 	// Step is nil for actions other than transitions. Rules and scores apply only to transitions.
-	Step *fsm.StepVerdict
+	Step *fsm.StepDecision
 }
 
 // Passed reports whether no gate refuses the proof.
-func (v *Verdict) Passed() bool { return v.Decision == ByNone }
+func (v *Decision) Passed() bool { return v.DecidedBy == ByNone }
 
 // Predict says whether a proof would pass. The error is a [*pci.Reject] for a transition with malformed data.
-func Predict(law *constitution.Constitution, action string, data pci.Value, claims Claims) (Verdict, error) {
+func Predict(law *constitution.Constitution, action string, data pci.Value, claims Claims) (Decision, error) {
 	t := law.Thresholds
-	v := Verdict{PolicyHash: law.PolicyHash(), Ihsan: Threshold{claims.Ihsan, t.IhsanMin, claims.Ihsan >= t.IhsanMin},
-		SNR: Threshold{claims.SNR, t.SNRMin, claims.SNR >= t.SNRMin}}
+	v := Decision{
+		PolicyHash: law.PolicyHash(), Ihsan: Threshold{claims.Ihsan, t.IhsanMin, claims.Ihsan >= t.IhsanMin},
+		SNR: Threshold{claims.SNR, t.SNRMin, claims.SNR >= t.SNRMin},
+	}
 	v.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != v.PolicyHash
 	if action == fsm.ActionSessionTransition {
 		step, err := fsm.JudgeStep(law, data, claims.SNR, claims.Approved)
@@ -70,24 +72,24 @@ func Predict(law *constitution.Constitution, action string, data pci.Value, clai
 	}
 	switch {
 	case !v.Ihsan.Passed:
-		v.Decision = ByIhsan
+		v.DecidedBy = ByIhsan
 	case !v.SNR.Passed:
-		v.Decision = BySNR
+		v.DecidedBy = BySNR
 	case v.HashDiffers:
-		v.Decision = ByPolicyHash
+		v.DecidedBy = ByPolicyHash
 	case v.Step != nil && v.Step.Reason != "":
-		v.Decision = ByRule
+		v.DecidedBy = ByRule
 	case v.Step != nil && !v.Step.Scores.Passed:
-		v.Decision = ByScores
+		v.DecidedBy = ByScores
 	default:
-		v.Decision = ByNone
+		v.DecidedBy = ByNone
 	}
 	return v, nil
 }
 
 // ToPass lists the changes with which the proof would pass, as sentences for people, in the order of the gates. It is empty if
 // the proof passes.
-func (v *Verdict) ToPass() []string {
+func (v *Decision) ToPass() []string {
 	steps := []string{}
 	if !v.Ihsan.Passed {
 		steps = append(steps, fmt.Sprintf("claim an ihsan_score of at least %v, if the work supports it", v.Ihsan.Least))

@@ -35,7 +35,7 @@ func TestPredict(t *testing.T) {
 	for _, c := range []struct {
 		name, data string
 		claims     gate.Claims
-		want       gate.Decision
+		want       gate.DecidedBy
 		says       string
 	}{
 		{"all well", building, good, gate.ByNone, ""},
@@ -61,8 +61,8 @@ func TestPredict(t *testing.T) {
 			t.Fatalf("%s: %v", c.name, err)
 		}
 		says := strings.Join(v.ToPass(), "; ")
-		if v.Decision != c.want || v.Passed() != (says == "") || !strings.Contains(says, c.says) {
-			t.Errorf("%s: decided by %s, want %s; to pass it takes %q, want %q in it", c.name, v.Decision, c.want, says, c.says)
+		if v.DecidedBy != c.want || v.Passed() != (says == "") || !strings.Contains(says, c.says) {
+			t.Errorf("%s: decided by %s, want %s; to pass it takes %q, want %q in it", c.name, v.DecidedBy, c.want, says, c.says)
 		}
 	}
 	if v, err := gate.Predict(law, "session.open", parse(t, removal), good); err != nil || v.Step != nil || !v.Passed() {

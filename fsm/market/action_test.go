@@ -26,9 +26,9 @@ func plenty() market.Rules {
 	return r
 }
 
-func found(t testing.TB, rules market.Rules) *market.Market {
+func bootstrap(t testing.TB, rules market.Rules) *market.Market {
 	t.Helper()
-	m, err := market.Found(market.NewInMemory(), rules, start)
+	m, err := market.Bootstrap(market.NewInMemory(), rules, start)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func wantRefused(t testing.TB, err error, want market.Reason) {
 }
 
 func TestLifeOfALicence(t *testing.T) {
-	m := found(t, plenty())
+	m := bootstrap(t, plenty())
 	grant(t, m, start, "ann", 100)
 	grant(t, m, start, "ben", 100)
 	o := must(t, m, start, by("ann"), market.Issue{Resource: market.GPU, Quantity: 3, Price: 20 * credit})
@@ -129,7 +129,7 @@ func TestLifeOfALicence(t *testing.T) {
 }
 
 func TestLapseAndRevocation(t *testing.T) {
-	m := found(t, plenty())
+	m := bootstrap(t, plenty())
 	for _, owner := range []string{"idle", "poor", "careful"} {
 		grant(t, m, start, owner, 100)
 		must(t, m, start, by(owner), market.Issue{Resource: market.CPU, Quantity: 1, Price: 10 * credit})
@@ -200,7 +200,7 @@ func TestRefusals(t *testing.T) {
 		{market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"), market.Buy{Licence: 1, Limit: 10 * credit, Price: 10 * credit}},
 	} {
 		t.Run(fmt.Sprintf("%s %+v", c.reason, c.action), func(t *testing.T) {
-			m := found(t, plenty())
+			m := bootstrap(t, plenty())
 			for _, owner := range []string{"ann", "ben"} {
 				grant(t, m, start, owner, 60)
 				must(t, m, start, by(owner), issue)
@@ -226,7 +226,7 @@ func TestRefusals(t *testing.T) {
 
 // TestEdges tests values exactly at each limit. TestRefusals tests values beyond it.
 func TestEdges(t *testing.T) {
-	m := found(t, plenty())
+	m := bootstrap(t, plenty())
 	name := strings.Repeat("x", market.OwnerBytesMax)
 	grant(t, m, start, name, 1_000_000)
 	must(t, m, start, market.Actor{Owner: name, Ihsan: market.IhsanMin}, market.Issue{Quantity: 1, Price: credit})
@@ -245,7 +245,7 @@ func TestEdges(t *testing.T) {
 		t.Error(err)
 	}
 	// Exactly a quarter of the mean: the others declare 10 each, and 4·v·3 ≥ 20+v.
-	m = found(t, plenty())
+	m = bootstrap(t, plenty())
 	for _, owner := range []string{"a", "b", "c"} {
 		grant(t, m, start, owner, 100)
 	}
@@ -262,7 +262,7 @@ func TestEdges(t *testing.T) {
 
 // TestGiniGate checks that a refusal needs all three conditions of the gate.
 func TestGiniGate(t *testing.T) {
-	m := found(t, plenty())
+	m := bootstrap(t, plenty())
 	declare := func(owner string, credits int64) {
 		grant(t, m, start, owner, 1000)
 		must(t, m, start, by(owner), market.Issue{Quantity: 1, Price: credits * credit})
@@ -304,7 +304,7 @@ func TestGiniGate(t *testing.T) {
 
 // TestSoleHolderCanBeReplaced checks that a newcomer can replace the only holder, although the seller still counts for the coefficient.
 func TestSoleHolderCanBeReplaced(t *testing.T) {
-	m := found(t, plenty())
+	m := bootstrap(t, plenty())
 	grant(t, m, start, "first", 100)
 	grant(t, m, start, "second", 100)
 	must(t, m, start, by("first"), market.Issue{Quantity: 1, Price: 20 * credit})
@@ -312,7 +312,7 @@ func TestSoleHolderCanBeReplaced(t *testing.T) {
 }
 
 func TestOrderOfEpochsAndTime(t *testing.T) {
-	m := found(t, plenty())
+	m := bootstrap(t, plenty())
 	grant(t, m, start, "ann", 10)
 	if _, err := m.Epoch(start + hour - 1); !errors.Is(err, market.ErrEpoch) {
 		t.Errorf("an epoch that is not due: %v", err)
@@ -331,7 +331,7 @@ func TestOrderOfEpochsAndTime(t *testing.T) {
 }
 
 func TestAdopt(t *testing.T) {
-	m := found(t, plenty())
+	m := bootstrap(t, plenty())
 	grant(t, m, start, "ann", 999_999_000)
 	rules := plenty()
 	rules.Supply += 5 * credit
@@ -362,13 +362,13 @@ func TestRulesAreChecked(t *testing.T) {
 	} {
 		rules := plenty()
 		change(&rules)
-		if _, err := market.Found(market.NewInMemory(), rules, start); !errors.Is(err, market.ErrRules) || !strings.Contains(err.Error(), name) {
+		if _, err := market.Bootstrap(market.NewInMemory(), rules, start); !errors.Is(err, market.ErrRules) || !strings.Contains(err.Error(), name) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	rules := plenty()
 	rules.Supply, rules.UnitPrice[market.GPU], rules.Capacity[market.GPU] = market.SupplyMax, market.ValueMax, market.CapacityMax
-	m := found(t, rules)
+	m := bootstrap(t, rules)
 	// The most expensive possible issue must not overflow.
 	_, err := m.Apply(start, by("ann"), market.Issue{Resource: market.GPU, Quantity: market.QuantityMax, Price: credit})
 	wantRefused(t, err, market.ReasonBalance)

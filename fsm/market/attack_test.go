@@ -22,7 +22,7 @@ func town(t testing.TB, honest int) *market.Market {
 	for i := range market.ResourceCount {
 		rules.Capacity[i] = market.CapacityMax
 	}
-	m := found(t, rules)
+	m := bootstrap(t, rules)
 	for i := range honest {
 		grant(t, m, start, honestName(i), 100)
 		must(t, m, start, by(honestName(i)), market.Issue{Quantity: 1, Price: 5*credit + r.Int64N(10*credit)})

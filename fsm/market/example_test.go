@@ -12,7 +12,7 @@ func Example() {
 	rules := market.Rules{Supply: 1_000_000 * market.Credit}
 	rules.UnitPrice[market.GPU] = 2 * market.Credit // price of free units
 	rules.Capacity[market.GPU] = 10
-	m, err := market.Found(market.NewInMemory(), rules, 0)
+	m, err := market.Bootstrap(market.NewInMemory(), rules, 0)
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -173,7 +173,7 @@ func TestUint128(t *testing.T) {
 func TestHoldersMax(t *testing.T) {
 	rules := Rules{Supply: 1000 * Credit}
 	rules.Capacity[CPU] = CapacityMax
-	m, err := Found(NewInMemory(), rules, 0)
+	m, err := Bootstrap(NewInMemory(), rules, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -201,7 +201,7 @@ func TestHoldersMax(t *testing.T) {
 func TestLicencesTotalMax(t *testing.T) {
 	rules := Rules{Supply: 1000 * Credit}
 	rules.Capacity[CPU] = CapacityMax
-	m, err := Found(NewInMemory(), rules, 0)
+	m, err := Bootstrap(NewInMemory(), rules, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,10 +9,10 @@ import (
 // Errors of the market. After an error other than [RefusedError], [ErrTime] and [ErrEpoch], restore the store to its state before the call
 // and open the market again.
 var (
-	// ErrFounded is returned by [Found] if the store has a market already.
-	ErrFounded = errors.New("market: already founded")
-	// ErrUnfounded is returned by [Open] if the store has no market.
-	ErrUnfounded = errors.New("market: not founded yet")
+	// ErrBootstrapped is returned by [Bootstrap] if the store has a market already.
+	ErrBootstrapped = errors.New("market: already founded")
+	// ErrNotBootstrapped is returned by [Open] if the store has no market.
+	ErrNotBootstrapped = errors.New("market: not founded yet")
 	// ErrTime is returned if log time goes back or is out of range.
 	ErrTime = errors.New("market: log time goes back or is out of range")
 	// ErrEpoch is returned by [Market.Apply] if an epoch must be settled first, and by [Market.Epoch] if none is due.
@@ -30,9 +30,9 @@ type Market struct {
 	broken error  // why the market must be opened again
 }
 
-// Found creates a market whose credits are all in the treasury. Epochs count from the given log time. The errors are [ErrRules],
-// [ErrTime], [ErrFounded] and those of the store.
-func Found(store Store, rules Rules, nowMillis int64) (*Market, error) {
+// Bootstrap creates a market whose credits are all in the treasury. Epochs count from the given log time. The errors are [ErrRules],
+// [ErrTime], [ErrBootstrapped] and those of the store.
+func Bootstrap(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func Found(store Store, rules Rules, nowMillis int64) (*Market, error) {
 	if _, found, err := store.Head(); err != nil {
 		return nil, fmt.Errorf("market: read the head: %w", err)
 	} else if found {
-		return nil, ErrFounded
+		return nil, ErrBootstrapped
 	}
 	head := Head{Supply: rules.Supply, Treasury: rules.Supply, StartMillis: nowMillis, TimeMillis: nowMillis, Issued: make([]int64, ResourceCount)}
 	if err := store.PutHead(head); err != nil {
@@ -52,7 +52,7 @@ func Found(store Store, rules Rules, nowMillis int64) (*Market, error) {
 }
 
 // Open opens an existing market, in O(n log n) for n holders. If the supply in the rules has changed, call [Market.Adopt]. The errors are
-// [ErrRules], [ErrUnfounded], [ErrRecords] and those of the store.
+// [ErrRules], [ErrNotBootstrapped], [ErrRecords] and those of the store.
 func Open(store Store, rules Rules) (*Market, error) {
 	if err := rules.Check(); err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func Open(store Store, rules Rules) (*Market, error) {
 		return nil, fmt.Errorf("market: read the head: %w", err)
 	}
 	if !found {
-		return nil, ErrUnfounded
+		return nil, ErrNotBootstrapped
 	}
 	if len(head.Issued) != int(ResourceCount) {
 		return nil, fmt.Errorf("%w: the head has %d resources", ErrRecords, len(head.Issued))

@@ -7,10 +7,10 @@ import (
 )
 
 type memory struct {
-	head     Head
-	founded  bool
-	holders  map[string]Holder
-	licences map[int64]Licence
+	head         Head
+	bootstrapped bool
+	holders      map[string]Holder
+	licences     map[int64]Licence
 }
 
 // NewInMemory creates an empty store in memory, for tests and simulations. Its methods never fail.
@@ -18,10 +18,10 @@ func NewInMemory() Store {
 	return &memory{holders: map[string]Holder{}, licences: map[int64]Licence{}}
 }
 
-func (s *memory) Head() (Head, bool, error) { return s.head, s.founded, nil }
+func (s *memory) Head() (Head, bool, error) { return s.head, s.bootstrapped, nil }
 
 func (s *memory) PutHead(h Head) error {
-	s.head, s.founded = h, true
+	s.head, s.bootstrapped = h, true
 	return nil
 }
 

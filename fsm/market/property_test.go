@@ -21,7 +21,7 @@ type world struct {
 
 func newWorld(t failer, rules market.Rules) *world {
 	store := market.NewInMemory()
-	m, err := market.Found(store, rules, start)
+	m, err := market.Bootstrap(store, rules, start)
 	if err != nil {
 		t.Fatalf("found: %v", err)
 	}
@@ -359,9 +359,12 @@ func FuzzSteps(f *testing.F) {
 				w.settle(t, tally{})
 			}
 			action := [...]market.Action{
-				market.Issue{Resource: market.Resource(steps[2] % 8), Quantity: int64(steps[2]), Price: amount}, market.Reassess{Licence: licence, Price: amount},
-				market.Buy{Licence: licence, Limit: market.ValueMax, Price: amount}, market.Release{Licence: licence},
-				market.Pay{To: other, Amount: amount}, market.Grant{To: other, Amount: amount * 16},
+				market.Issue{Resource: market.Resource(steps[2] % 8), Quantity: int64(steps[2]), Price: amount},
+				market.Reassess{Licence: licence, Price: amount},
+				market.Buy{Licence: licence, Limit: market.ValueMax, Price: amount},
+				market.Release{Licence: licence},
+				market.Pay{To: other, Amount: amount},
+				market.Grant{To: other, Amount: amount * 16},
 			}[steps[0]%6]
 			var refusal *market.RefusedError
 			if _, err := w.Apply(w.now, by(owner), action); err != nil && !errors.As(err, &refusal) {

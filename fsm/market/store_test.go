@@ -84,7 +84,7 @@ func (f *failing) DeleteLicence(number int64) error {
 // returned, and a market that may have written half a step must refuse further ones.
 func TestEveryCallOfTheStoreMayFail(t *testing.T) {
 	story := func(store market.Store) (*market.Market, error) {
-		m, err := market.Found(store, plenty(), start)
+		m, err := market.Bootstrap(store, plenty(), start)
 		if err != nil {
 			return nil, err
 		}
@@ -146,16 +146,16 @@ func TestEveryCallOfTheStoreMayFail(t *testing.T) {
 
 func TestOpenRefuses(t *testing.T) {
 	store := market.NewInMemory()
-	if _, err := market.Open(store, plenty()); !errors.Is(err, market.ErrUnfounded) {
+	if _, err := market.Open(store, plenty()); !errors.Is(err, market.ErrNotBootstrapped) {
 		t.Errorf("no market: %v", err)
 	}
-	if _, err := market.Found(store, plenty(), -1); !errors.Is(err, market.ErrTime) {
+	if _, err := market.Bootstrap(store, plenty(), -1); !errors.Is(err, market.ErrTime) {
 		t.Errorf("a time before all times: %v", err)
 	}
-	if _, err := market.Found(store, plenty(), start); err != nil {
+	if _, err := market.Bootstrap(store, plenty(), start); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := market.Found(store, plenty(), start); !errors.Is(err, market.ErrFounded) {
+	if _, err := market.Bootstrap(store, plenty(), start); !errors.Is(err, market.ErrBootstrapped) {
 		t.Errorf("founded twice: %v", err)
 	}
 	put := func(err error) {

@@ -8,14 +8,14 @@ import (
 	"github.com/bizra/bizra/fsm/ntu"
 )
 
-// Ruling is the rule of the constitution that matched a transition into computing. If none matched, but the
+// RuleDecision is the rule of the constitution that matched a transition into computing. If none matched, but the
 // transition used a signed approval, Rule is empty, Decision is allow, and Effect is the first effect.
-type Ruling struct {
-	Rule     string          `json:"rule"`
-	Decision effect.Decision `json:"decision"`           // ask, deny or allow
-	Effect   effect.Effect   `json:"effect"`             // the effect that the rule matched
-	Approval string          `json:"approval,omitempty"` // click, signed or standing, if a person approved the call
-	Approver string          `json:"approver,omitempty"` // agent_id of the signer
+type RuleDecision struct {
+	Rule     string         `json:"rule"`
+	Verdict  effect.Verdict `json:"decision"`           // ask, deny or allow
+	Effect   effect.Effect  `json:"effect"`             // the effect that the rule matched
+	Approval string         `json:"approval,omitempty"` // click, signed or standing, if a person approved the call
+	Approver string         `json:"approver,omitempty"` // agent_id of the signer
 }
 
 // How a person approved a call.
@@ -41,8 +41,8 @@ type BudgetOver struct {
 	Left  int64  `json:"left"`
 }
 
-// Standing summarizes how an agent's proofs ended, and what it may do now.
-type Standing struct {
+// AgentStatus summarizes how an agent's proofs ended, and what it may do now.
+type AgentStatus struct {
 	Outcomes    int64        `json:"outcomes"`     // proofs that counted towards the measured SNR
 	MeasuredSNR float64      `json:"measured_snr"` // exponential moving average of these outcomes
 	ClaimMax    float64      `json:"claim_max"`    // the highest snr_score that it may claim
@@ -54,7 +54,7 @@ type Standing struct {
 
 // Conduct is a region's record of an agent's proofs.
 type Conduct struct {
-	Standing
+	AgentStatus
 	Accepted  int64     `json:"accepted"` // accepted proofs, whatever the action
 	Refused   int64     `json:"refused"`  // refused proofs that became entries
 	Failed    int64     `json:"failed"`   // transitions to failed
@@ -91,8 +91,10 @@ const (
 )
 
 //nolint:gochecknoglobals // constant
-var breakerStates = enum.Names[BreakerState]{Kind: "breaker", List: []string{Clear: "clear", Throttled: "throttled", Muted: "muted",
-	Probation: "probation"}}
+var breakerStates = enum.Names[BreakerState]{Kind: "breaker", List: []string{
+	Clear: "clear", Throttled: "throttled", Muted: "muted",
+	Probation: "probation",
+}}
 
 func (b BreakerState) String() string { return breakerStates.String(b) }
 

@@ -23,7 +23,7 @@ const (
 // Members reads or writes the outcome of an entry of kind proof. In a region without a market, it has no members about
 // one.
 func (p *Proof) Members(m *pci.Members) {
-	pci.Nullable(m, "agent", &p.Agent, (*Standing).members)
+	pci.Nullable(m, "agent", &p.Agent, (*AgentStatus).members)
 	pci.Optional(m, "beyond", &p.Beyond, func(b *Beyond, m *pci.Members) {
 		m.Int("limit", &b.Limit)
 		m.Int("value", &b.Value)
@@ -35,19 +35,19 @@ func (p *Proof) Members(m *pci.Members) {
 		code = 0
 	}
 	p.Code = pci.Code(code)
-	pci.Nullable(m, "fate", &p.Fate, verdictMembers)
+	pci.Nullable(m, "fate", &p.Fate, scoreDecisionMembers)
 	m.Text("head", &p.Head, hashTextBytes)
 	pci.Optional(m, "market", &p.Market, (*Trade).members)
 	pci.Nullable(m, "ntu", &p.NTU, ntuMembers)
 	m.Text("reason", &p.Reason, reasonMax)
 	m.Text("record", &p.Record, hashTextBytes)
-	pci.Nullable(m, "ruling", &p.Ruling, (*Ruling).members)
+	pci.Nullable(m, "ruling", &p.Ruling, (*RuleDecision).members)
 	m.Text("session", &p.Session, session.IDBytesMax)
 	m.Text("state", &p.State, nameMax)
 	pci.Optional(m, "unlicensed", &p.Unlicensed, (*Unlicensed).members)
 }
 
-func (s *Standing) members(m *pci.Members) {
+func (s *AgentStatus) members(m *pci.Members) {
 	m.Token("breaker", &s.Breaker)
 	m.Float("claim_max", &s.ClaimMax)
 	m.Int("enough_at", (*int64)(&s.EnoughFrom))
@@ -92,7 +92,7 @@ func allocationMembers(a *budget.Allocation, m *pci.Members) {
 	m.Int("tracks", &a.Tracks)
 }
 
-func verdictMembers(v *fate.Assessment, m *pci.Members) {
+func scoreDecisionMembers(v *fate.ScoreDecision, m *pci.Members) {
 	m.Float("composite", &v.Composite)
 	pci.List(m, "gaps", &v.Gaps, gapsMax, func(g *fate.Gap, m *pci.Members) {
 		m.Float("composite", &g.Composite)
@@ -121,10 +121,10 @@ func ntuMembers(s *ntu.State, m *pci.Members) {
 	m.Float("potential", &s.Potential)
 }
 
-func (r *Ruling) members(m *pci.Members) {
+func (r *RuleDecision) members(m *pci.Members) {
 	m.Text("approval", &r.Approval, nameMax)
 	m.Text("approver", &r.Approver, pci.AgentIDBytesMax)
-	m.Text("decision", (*string)(&r.Decision), nameMax)
+	m.Text("decision", (*string)(&r.Verdict), nameMax)
 	m.Object("effect", func(m *pci.Members) { EffectMembers(&r.Effect, m) })
 	if err := r.Effect.Validate(); err != nil {
 		m.Fault("outcome.ruling.effect: %v", err)

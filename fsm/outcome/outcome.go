@@ -83,15 +83,15 @@ func (r *Receipt) Err() error {
 // Details is what the gates computed for a proof, and what the proof changed. Nodes send it in CBOR, so the number of a
 // field must never change.
 type Details struct {
-	Session string           `json:"session,omitempty" cbor:"11,keyasint,omitempty"`
-	Head    string           `json:"head,omitempty" cbor:"12,keyasint,omitempty"`   // hash of the session node that the proof made
-	State   string           `json:"state,omitempty" cbor:"13,keyasint,omitempty"`  // state of that node
-	Record  string           `json:"record,omitempty" cbor:"25,keyasint,omitempty"` // SHA-256 of the session's record after it; of memory.forget, the id of the oldest memory that it erased
-	NTU     *ntu.State       `json:"ntu,omitempty" cbor:"15,keyasint,omitempty"`    // of the session's unit, after an accepted transition
-	Ruling  *Ruling          `json:"ruling,omitempty" cbor:"24,keyasint,omitempty"` // the constitution's rule that matched the step
-	Fate    *fate.Assessment `json:"fate,omitempty" cbor:"16,keyasint,omitempty"`
-	Budget  *Budget          `json:"budget,omitempty" cbor:"17,keyasint,omitempty"` // remaining budget of the new node, or the budget that was exceeded
-	Agent   *Standing        `json:"agent,omitempty" cbor:"18,keyasint,omitempty"`  // the sender's, after this proof; nil for operators and for unknown agents that were refused
+	Session string              `json:"session,omitempty" cbor:"11,keyasint,omitempty"`
+	Head    string              `json:"head,omitempty" cbor:"12,keyasint,omitempty"`   // hash of the session node that the proof made
+	State   string              `json:"state,omitempty" cbor:"13,keyasint,omitempty"`  // state of that node
+	Record  string              `json:"record,omitempty" cbor:"25,keyasint,omitempty"` // SHA-256 of the session's record after it; of memory.forget, the id of the oldest memory that it erased
+	NTU     *ntu.State          `json:"ntu,omitempty" cbor:"15,keyasint,omitempty"`    // of the session's unit, after an accepted transition
+	Ruling  *RuleDecision       `json:"ruling,omitempty" cbor:"24,keyasint,omitempty"` // the constitution's rule that matched the step
+	Fate    *fate.ScoreDecision `json:"fate,omitempty" cbor:"16,keyasint,omitempty"`
+	Budget  *Budget             `json:"budget,omitempty" cbor:"17,keyasint,omitempty"` // remaining budget of the new node, or the budget that was exceeded
+	Agent   *AgentStatus        `json:"agent,omitempty" cbor:"18,keyasint,omitempty"`  // the sender's, after this proof; nil for operators and for unknown agents that were refused
 
 	Market     *Trade      `json:"market,omitempty" cbor:"22,keyasint,omitempty"`     // result of a market action
 	Unlicensed *Unlicensed `json:"unlicensed,omitempty" cbor:"23,keyasint,omitempty"` // the licences that were missing

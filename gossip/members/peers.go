@@ -29,7 +29,7 @@ type Peer struct {
 	Entries       uint64 // held of its region's ledger, reported by the peer
 	Connected     bool
 	LatencyMillis float64
-	gossip.PeerStanding
+	gossip.PeerStatus
 }
 
 // Region counts the nodes of a region by state.
@@ -56,13 +56,17 @@ func (s *Service) Regions() []Region {
 	}
 	list := []Region{own}
 	for _, d := range s.table.digests {
-		list = append(list, Region{Name: d.digest.Region, Alive: int(d.digest.Alive), Suspect: int(d.digest.Suspect), Left: int(d.digest.Left), SeenMillis: d.received.UnixMilli(),
-			StateVersion: d.digest.StateVersion})
+		list = append(list, Region{
+			Name: d.digest.Region, Alive: int(d.digest.Alive), Suspect: int(d.digest.Suspect), Left: int(d.digest.Left), SeenMillis: d.received.UnixMilli(),
+			StateVersion: d.digest.StateVersion,
+		})
 	}
 	if r := s.table.currentRoster(now); r != nil && !voter {
 		for _, w := range r.roster.World {
-			list = append(list, Region{Name: w.Name, Alive: int(w.Alive), Suspect: int(w.Suspect), Left: int(w.Left),
-				SeenMillis: r.received.Add(-time.Duration(w.AgeSeconds) * time.Second).UnixMilli()})
+			list = append(list, Region{
+				Name: w.Name, Alive: int(w.Alive), Suspect: int(w.Suspect), Left: int(w.Left),
+				SeenMillis: r.received.Add(-time.Duration(w.AgeSeconds) * time.Second).UnixMilli(),
+			})
 		}
 	}
 	slices.SortFunc(list, func(a, b Region) int { return strings.Compare(a.Name, b.Name) })
@@ -149,9 +153,11 @@ func (s *Service) Peers() []Peer {
 
 // peer describes one node. listedIn is the region whose digest lists it, or empty.
 func (s *Service) peer(id peer.ID, listedIn string) Peer {
-	p := Peer{ID: id.String(), Region: s.cfg.Access.RegionOf(id), Role: s.cfg.Access.Role(id).String(),
+	p := Peer{
+		ID: id.String(), Region: s.cfg.Access.RegionOf(id), Role: s.cfg.Access.Role(id).String(),
 		Connected:     p2p.Connected(s.cfg.Host, id),
-		LatencyMillis: float64(s.cfg.Host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond), PeerStanding: s.cfg.Gossip.Standing(id)}
+		LatencyMillis: float64(s.cfg.Host.Peerstore().LatencyEWMA(id)) / float64(time.Millisecond), PeerStatus: s.cfg.Gossip.PeerStatus(id),
+	}
 	if p.Region == "" && listedIn != "" {
 		p.Region, p.Role = listedIn, p2p.Member.String()
 	}
@@ -178,9 +184,11 @@ func (s *Service) registerMetrics() {
 		defer s.mu.Unlock()
 		return float64(s.table.count(time.Now(), voter)[state])
 	})
-	latency := instrument.Register(m, prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "bizra_gossip_latency_seconds",
+	latency := instrument.Register(m, prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name:    "bizra_gossip_latency_seconds",
 		Help:    "Time from a leader's signing of its roster or digest until its arrival here, by the clocks of both nodes. Negative times count as 0.",
-		Buckets: []float64{0, .002, .005, .01, .025, .05, .075, .1, .15, .2, .3, .5, 1, 2.5, 10}}, []string{"from"}))
+		Buckets: []float64{0, .002, .005, .01, .025, .05, .075, .1, .15, .2, .3, .5, 1, 2.5, 10},
+	}, []string{"from"}))
 	s.rosterLatency, s.digestLatency = latency.WithLabelValues("own_region"), latency.WithLabelValues("other_regions")
 }
 

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	waitingMax = 1024             // traced proofs that can wait for a certificate
-	waitMax    = 10 * time.Minute // then the trace ends without a certificate
-	checkEvery = 10 * time.Second // longest time between two checks
+	waitingMax    = 1024             // traced proofs that can wait for a certificate
+	waitMax       = 10 * time.Minute // then the trace ends without a certificate
+	checkInterval = 10 * time.Second // longest time between two checks
 )
 
 // Tracker records the steps "seal" and "certify", which happen after the client has its receipt.
@@ -54,7 +54,7 @@ func (t *Tracker) Add(step Context, index int64) {
 // Run checks the waiting traces until ctx ends. changed returns a channel that is closed when the ledger changes.
 // sealed and certified return how many of its entries are sealed and certified.
 func (t *Tracker) Run(ctx context.Context, changed func() <-chan struct{}, sealed, certified func() int64) {
-	tick := time.NewTicker(checkEvery)
+	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 	for {
 		change := changed()

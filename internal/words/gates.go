@@ -99,7 +99,7 @@ func allowed(e *wire.Entry) Finding {
 const scoreTolerance = 1e-9 // as in FATE's comparison
 
 // IsProduct reports whether the composite is the product of the four scores. Otherwise it is their geometric mean.
-func IsProduct(v *fate.Assessment) bool {
+func IsProduct(v *fate.ScoreDecision) bool {
 	s := v.Scores
 	return math.Abs(s.Fidelity*s.Accountability*s.Transparency*s.Ethics-v.Composite) <= scoreTolerance
 }

@@ -32,7 +32,7 @@ const (
 func Paths() []string { return []string{LoginPath, providerPath, callbackPath, logoutPath} }
 
 const (
-	loginWithin    = 10 * time.Minute // time to sign in at the provider
+	loginTimeout   = 10 * time.Minute // time to sign in at the provider
 	tokenRemember  = 12 * time.Hour   // lifetime of a token in a browser
 	personRemember = time.Hour        // lifetime of a login; then the provider is asked again, usually without a question to the user
 	clocksDiffer   = time.Minute      // how far the clock of the node that made a cookie may be ahead
@@ -160,12 +160,12 @@ func (l *Login) toProvider(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	in := login{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Next: nextOf(r.FormValue("next"))}
-	text, err := l.control.provider.sealer.seal(sealLogin, in, loginWithin)
+	text, err := l.control.provider.sealer.seal(sealLogin, in, loginTimeout)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	l.setCookie(w, r, cookieLogin, text, loginWithin)
+	l.setCookie(w, r, cookieLogin, text, loginTimeout)
 	oauth := l.oauth(r, d)
 	http.Redirect(w, r, oauth.AuthCodeURL(in.State, oidc.Nonce(in.Nonce), oauth2.S256ChallengeOption(in.Verifier)), http.StatusSeeOther) //nolint:gosec // to the provider
 }

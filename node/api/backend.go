@@ -52,8 +52,8 @@ type Backend interface {
 	Document(digest [32]byte) ([]byte, error)
 	// Witnessed returns the signature lines of outside witnesses for the text of a checkpoint.
 	Witnessed(body []byte) [][]byte
-	// Standing returns how far the region's ledger is anchored.
-	Standing(ctx context.Context) (*anchor.Standing, error)
+	// AnchorStatus returns how far the region's ledger is anchored.
+	AnchorStatus(ctx context.Context) (*anchor.Status, error)
 	// The following methods only use this node's own knowledge.
 	Status(ctx context.Context) (*wire.Status, error)
 	FederationStatus(ctx context.Context) (*wire.FederationStatus, error)

@@ -18,8 +18,8 @@ import (
 
 const (
 	eventsPage = 100 // entries that are read for one write
-	// outlookEvery is how often a stream checks for events that do not come from the ledger.
-	outlookEvery = time.Second
+	// outlookInterval is how often a stream checks for events that do not come from the ledger.
+	outlookInterval = time.Second
 	// eventRetryMillis is how long a browser waits before it connects again.
 	eventRetryMillis = 2000
 	lastEventID      = "Last-Event-ID"
@@ -96,7 +96,7 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 
 // run sends events until the context ends, the server stops or the client is too slow.
 func (st *stream) run(ctx context.Context) error {
-	look, beat := time.NewTicker(outlookEvery), time.NewTicker(wire.EventBeat)
+	look, beat := time.NewTicker(outlookInterval), time.NewTicker(wire.EventBeat)
 	defer look.Stop()
 	defer beat.Stop()
 	fmt.Fprintf(&st.buf, "retry: %d\n", eventRetryMillis)

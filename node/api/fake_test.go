@@ -94,7 +94,7 @@ func (f *fake) Changed() <-chan struct{} {
 	return f.changed
 }
 
-func (*fake) Standing(context.Context) (*anchor.Standing, error) { return &anchor.Standing{}, nil }
+func (*fake) AnchorStatus(context.Context) (*anchor.Status, error) { return &anchor.Status{}, nil }
 
 func (f *fake) Outlook(context.Context) (*client.Outlook, error) {
 	f.mu.Lock()
@@ -156,8 +156,10 @@ func hexOf(b [32]byte) string { return hex.EncodeToString(b[:]) }
 
 func receipt(code pci.Code, digest string) api.ProofResult {
 	index := int64(7)
-	return api.ProofResult{Receipt: &client.Receipt{Version: 1, Digest: digest, Code: code, Name: code.String(),
-		Message: code.Sentence(), Finality: client.FinalityCommitted, Index: &index}}
+	return api.ProofResult{Receipt: &client.Receipt{
+		Version: 1, Digest: digest, Code: code, Name: code.String(),
+		Message: code.Sentence(), Finality: client.FinalityCommitted, Index: &index,
+	}}
 }
 
 // current returns the region. The caller holds mu.
@@ -231,9 +233,11 @@ func (f *fake) Peers(context.Context) (*client.Peers, error) {
 func (f *fake) Network(bool) *client.Network {
 	return &client.Network{Regions: []client.NetworkRegion{{Region: "a", Cosigners: []string{}}}, Nodes: []client.Peer{}, Samples: []client.Sample{}}
 }
+
 func (f *fake) FederationStatus(context.Context) (*client.FederationStatus, error) {
 	return &client.FederationStatus{Version: 1, Regions: []client.FederationRegion{}, Proposals: []client.Proposal{}}, nil
 }
+
 func (f *fake) Reachability(context.Context) (*client.Reachability, error) {
 	return &client.Reachability{Voters: []client.VoterReach{{Name: "a-2", PeerID: "x", To: client.Reach{Address: "/ip4/192.0.2.1/tcp/1"}, From: client.Reach{Fault: "i/o timeout"}}}}, nil
 }
@@ -257,9 +261,11 @@ func opening(session string) map[string]any { return map[string]any{"region": "a
 func ledgerOf(t testing.TB, size, covers int64) *testregion.Region {
 	r := testregion.New(t, fed, "a")
 	alice, operator := fed.Agent("alice", r.Now), fed.Operator("a", r.Now)
-	first := []*pci.Envelope{nil, operator.Register("a", alice),
+	first := []*pci.Envelope{
+		nil, operator.Register("a", alice),
 		alice.Sign("session.open", opening("s"), ""), alice.Sign("session.open", opening("s.1"), ""), alice.Sign("session.open", opening(".."), ""),
-		grant(operator, alice), issue(alice), known}
+		grant(operator, alice), issue(alice), known,
+	}
 	for n := int64(1); n < size; {
 		if n < int64(len(first)) {
 			r.Accept(first[n])
@@ -354,8 +360,10 @@ func envelope(t testing.TB, data map[string]any) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	env, err := pci.Sign(pci.Draft{AgentType: "PAT", AgentID: "agent", Action: "session.open", Data: v, PolicyHash: knownDigest,
-		IhsanScore: 0.99, SNRScore: 0.95, Timestamp: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)}, pci.NewKeyFromSeed([32]byte{1}))
+	env, err := pci.Sign(pci.Draft{
+		AgentType: "PAT", AgentID: "agent", Action: "session.open", Data: v, PolicyHash: knownDigest,
+		IhsanScore: 0.99, SNRScore: 0.95, Timestamp: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
+	}, pci.NewKeyFromSeed([32]byte{1}))
 	if err != nil {
 		t.Fatal(err)
 	}

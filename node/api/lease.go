@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	leaseCheckEvery = time.Second
-	leaseWriteBytes = 64 << 10 // a long response is written in pieces of this size, with a check before each
+	leaseCheckInterval = time.Second
+	leaseWriteBytes    = 64 << 10 // a long response is written in pieces of this size, with a check before each
 )
 
 // lease ends a request when its credential ends. It identifies the sender again before each write, and at intervals while the
@@ -45,7 +45,7 @@ func holdLease(r *http.Request, role access.Role, identify func() (access.Identi
 	}
 	l.identify, l.role = identify, role
 	l.watching.Go(func() {
-		for periodic.Sleep(l.ctx, leaseCheckEvery) == nil {
+		for periodic.Sleep(l.ctx, leaseCheckInterval) == nil {
 			if l.check() != nil {
 				l.cancel()
 			}

@@ -134,12 +134,13 @@ func describe(t *testing.T, sections []section) object {
 		"tags":    tags,
 		"paths":   paths,
 		"components": object{"schemas": d.schemas, "responses": d.problems, "securitySchemes": object{
-			"token": object{"type": "http", "scheme": "bearer", "description": "What needs which token: docs/guides/access.md"}}},
+			"token": object{"type": "http", "scheme": "bearer", "description": "What needs which token: docs/guides/access.md"},
+		}},
 	}
 }
 
 // schemaNames has the types whose names are too general without their packages.
-var schemaNames = map[string]string{"State": "NTU", "Verdict": "Fate", "Remaining": "BudgetLeft"}
+var schemaNames = map[string]string{"State": "NTU", "Remaining": "BudgetLeft"}
 
 type describer struct {
 	reflector jsonschema.Reflector
@@ -244,7 +245,8 @@ func (d *describer) schema(v any) any {
 		for _, kind := range slices.Sorted(maps.Keys(v)) {
 			list = append(list, object{"type": "object", "required": []string{"event", "data"}, "properties": object{
 				"event": object{"const": kind}, "id": object{"type": "string"},
-				"data": object{"type": "string", "contentMediaType": client.MediaJSON, "contentSchema": d.schema(v[kind])}}})
+				"data": object{"type": "string", "contentMediaType": client.MediaJSON, "contentSchema": d.schema(v[kind])},
+			}})
 		}
 		return object{"anyOf": list}
 	}

@@ -76,16 +76,22 @@ func timeStep() param {
 }
 
 func consistency() param {
-	return param{in: inQuery, name: consistencyParam, choices: []string{string(Linearizable), string(Stale)}, otherwise: string(Linearizable),
-		about: "`linearizable` includes everything that was acknowledged before the request; `stale` reads what this node has, and needs no leader"}
+	return param{
+		in: inQuery, name: consistencyParam, choices: []string{string(Linearizable), string(Stale)}, otherwise: string(Linearizable),
+		about: "`linearizable` includes everything that was acknowledged before the request; `stale` reads what this node has, and needs no leader",
+	}
 }
 
 // waiting returns the parameters of a read that can wait for attestation.
 func waiting(first param) []param {
-	return []param{first, consistency(),
-		{in: inQuery, name: waitParam, choices: []string{wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot},
-			about: "Wait until the proof has this finality, or until `timeout` has passed. With `root`, a bundle leads to the root of the tree"},
-		{in: inQuery, name: timeoutParam, longest: wire.WaitMax, about: "How long to wait, such as `10s`; only with `wait`"}}
+	return []param{
+		first, consistency(),
+		{
+			in: inQuery, name: waitParam, choices: []string{wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot},
+			about: "Wait until the proof has this finality, or until `timeout` has passed. With `root`, a bundle leads to the root of the tree",
+		},
+		{in: inQuery, name: timeoutParam, longest: wire.WaitMax, about: "How long to wait, such as `10s`; only with `wait`"},
+	}
 }
 
 type section struct {
@@ -131,7 +137,7 @@ func (s *Server) proofRoutes() []route {
 		read(s, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger", inclusion, proofID()).or(http.StatusNotFound),
 		get("/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"), s.bundle, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict).showing(),
 		get("/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"), s.texts, proofID(), consistency()).or(http.StatusNotFound),
-		post("/v1/judgements", "Ask whether a proof would pass; nothing is recorded", wire.Question{}, wire.Judgement{}, s.judgement),
+		post("/v1/judgements", "Ask whether a proof would pass; nothing is recorded", wire.Question{}, wire.Decision{}, s.decision),
 	}
 }
 
@@ -165,9 +171,16 @@ func (s *Server) activityRoutes() []route {
 	}
 	filters := append(slices.Clip(times), param{in: inQuery, name: "decision", choices: wire.CallDecisions(), about: "Only calls with this decision"},
 		param{in: inQuery, name: recordedParam, date: true, about: "Only calls that were recorded from this time on, whenever they ran"})
-	for _, f := range [][2]string{{"agent", "Only calls of this agent or program"}, {"person", "Only calls of this person's agents"},
-		{"effect", "Only calls with these effects, such as `delete`"}, {"by", "Only calls that this person or agent approved"}, {"tool", "Only calls of this tool"},
-		{"session", "Only calls in this session"}, {"result", "Only calls with this result"}, {"text", "Only calls with these words; `ord*` matches all words that begin with `ord`"}} {
+	for _, f := range [][2]string{
+		{"agent", "Only calls of this agent or program"},
+		{"person", "Only calls of this person's agents"},
+		{"effect", "Only calls with these effects, such as `delete`"},
+		{"by", "Only calls that this person or agent approved"},
+		{"tool", "Only calls of this tool"},
+		{"session", "Only calls in this session"},
+		{"result", "Only calls with this result"},
+		{"text", "Only calls with these words; `ord*` matches all words that begin with `ord`"},
+	} {
 		filters = append(filters, param{in: inQuery, name: f[0], about: f[1]})
 	}
 	page := append(slices.Clip(filters), number(beforeParam, "Only calls that ran before the one with this number", numberMax),
@@ -224,15 +237,23 @@ func (s *Server) ledgerRoutes() []route {
 }
 
 func (s *Server) nodeRoutes() []route {
-	metrics := promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{Registry: s.cfg.Registry, MaxRequestsInFlight: 4, Timeout: requestTimeout,
-		ErrorLog: slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelError), ErrorHandling: promhttp.ContinueOnError})
+	metrics := promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{
+		Registry: s.cfg.Registry, MaxRequestsInFlight: 4, Timeout: requestTimeout,
+		ErrorLog: slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelError), ErrorHandling: promhttp.ContinueOnError,
+	})
 	return []route{
-		{method: http.MethodGet, path: "/v1/events", about: "Follow events as they happen", serve: s.events,
-			gives: map[string]any{wire.MediaEvents: events{wire.EventReceipt: wire.Receipt{}, wire.EventCertificate: wire.CertificateEvent{},
-				wire.EventLocal: wire.LocalEvent{}, wire.EventAlarm: wire.AlarmEvent{}, wire.EventRestored: wire.Restored{}}},
-			params: []param{number(fromParam, "Index of the first receipt; without it, the stream begins with the next one", math.MaxInt64),
+		{
+			method: http.MethodGet, path: "/v1/events", about: "Follow events as they happen", serve: s.events,
+			gives: map[string]any{wire.MediaEvents: events{
+				wire.EventReceipt: wire.Receipt{}, wire.EventCertificate: wire.CertificateEvent{},
+				wire.EventLocal: wire.LocalEvent{}, wire.EventAlarm: wire.AlarmEvent{}, wire.EventRestored: wire.Restored{},
+			}},
+			params: []param{
+				number(fromParam, "Index of the first receipt; without it, the stream begins with the next one", math.MaxInt64),
 				{in: inQuery, name: kindsParam, choices: eventKinds(), several: true, about: "Kinds of events, separated by commas; all by default"},
-				{in: inHeader, name: lastEventID, pattern: eventIDPattern, must: "the id of an event", about: "`id` of the last event that was received; it overrides `from`"}}},
+				{in: inHeader, name: lastEventID, pattern: eventIDPattern, must: "the id of an event", about: "`id` of the last event that was received; it overrides `from`"},
+			},
+		},
 		ask(s, "/v1/status", "Get the state of this node, and what it knows about the regions", s.backend.Status),
 		ask(s, "/v1/peers", "List the nodes that this node knows", s.backend.Peers),
 		get("/v1/network", "Get the regions with their newest certificates, the nodes of this region, and rates and latencies of the last hour", &wire.Network{},
@@ -243,8 +264,10 @@ func (s *Server) nodeRoutes() []route {
 		ask(s, "/v1/reachability", "Test which voters of the region this node can connect to, and which can connect to it", s.backend.Reachability),
 		get("/healthz", "Check that the process answers", health{}, s.healthy),
 		get("/readyz", "Check that this node can serve", health{}, s.ready),
-		{method: http.MethodGet, path: "/metrics", about: "Get metrics for Prometheus", gives: map[string]any{"text/plain": ""}, anyQuery: true,
-			serve: serveWith(metrics)},
+		{
+			method: http.MethodGet, path: "/metrics", about: "Get metrics for Prometheus", gives: map[string]any{"text/plain": ""}, anyQuery: true,
+			serve: serveWith(metrics),
+		},
 		get("/openapi.json", "Get this description", map[string]any{}, s.openapi),
 	}
 }
@@ -275,16 +298,24 @@ func rights() []right {
 		{access.Agent, "Read what an owner has spent on models, with the key of one of its agents", []string{"/v1/spending"}},
 		{access.Agent, "Recall the memories of an owner and of teams, with the key of one of the owner's agents", []string{"/v1/memories/search", "/v1/memories/{id}"}},
 		{access.Agent, "Ask whether a proof would pass", []string{"/v1/judgements"}},
-		{access.Agent, "Read the state of sessions, agents, patterns and the market", []string{"/v1/sessions", "/v1/sessions/{id}", "/v1/sessions/{id}/history", "/v1/agents", "/v1/agents/{id}",
-			"/v1/agents/{id}/approvals", "/v1/patterns", "/v1/patterns/{id}", "/v1/market", "/v1/market/holders", "/v1/market/holders/{id}", "/v1/market/licences", "/v1/market/licences/{id}", "/v1/market/epochs"}},
-		{access.Agent, "List entries and their receipts, without what agents wrote", []string{"/v1/entries", "/v1/entries/{id}", "/v1/entries/counts", "/v1/entries/sessions",
-			"/v1/sessions/{id}/trace"}},
+		{access.Agent, "Read the state of sessions, agents, patterns and the market", []string{
+			"/v1/sessions", "/v1/sessions/{id}", "/v1/sessions/{id}/history", "/v1/agents", "/v1/agents/{id}",
+			"/v1/agents/{id}/approvals", "/v1/patterns", "/v1/patterns/{id}", "/v1/market", "/v1/market/holders", "/v1/market/holders/{id}", "/v1/market/licences", "/v1/market/licences/{id}", "/v1/market/epochs",
+		}},
+		{access.Agent, "List entries and their receipts, without what agents wrote", []string{
+			"/v1/entries", "/v1/entries/{id}", "/v1/entries/counts", "/v1/entries/sessions",
+			"/v1/sessions/{id}/trace",
+		}},
 		{access.Agent, "Read certificates, documents and hashes", []string{"/v1/certificates", "/v1/federation", "/v1/federation/status", "/v1/documents/{id}", "/checkpoint", "/tile/{path...}"}},
 		{access.Agent, "See the state of nodes and regions: status, events, metrics", []string{"/v1/status", "/v1/peers", "/v1/network", "/v1/tree", "/v1/evidence/{id}", "/v1/reachability", "/v1/events", "/metrics", "/network", "/network/"}},
-		{access.Agent, "See the pages, with calls only if they can read them", []string{"/{$}", "/activity", "/activity/", "/approvals", "/approvals/",
-			"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/memory", "/memory/", "/verify", "/verify/"}},
-		{access.Reader, "Read what agents sent: entries, all bundles, reasons, texts, memories and calls", []string{"/tile/entries/{path...}", "/v1/proofs/{id}/texts", "/v1/texts", "/v1/activity", "/v1/activity/{id}",
-			"/v1/activity/agents", "/v1/activity/counts", "/v1/activity/scores", "/v1/activity/models"}},
+		{access.Agent, "See the pages, with calls only if they can read them", []string{
+			"/{$}", "/activity", "/activity/", "/approvals", "/approvals/",
+			"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/memory", "/memory/", "/verify", "/verify/",
+		}},
+		{access.Reader, "Read what agents sent: entries, all bundles, reasons, texts, memories and calls", []string{
+			"/tile/entries/{path...}", "/v1/proofs/{id}/texts", "/v1/texts", "/v1/activity", "/v1/activity/{id}",
+			"/v1/activity/agents", "/v1/activity/counts", "/v1/activity/scores", "/v1/activity/models",
+		}},
 		{access.Reader, "Report a backup", []string{"/v1/backups"}},
 		{access.Approver, "Send approvals of calls, signed by an approver", nil},
 		{access.Operator, "Send what an operator signed: agents, voters, erasures, payments, documents", []string{"/v1/federation/adoptions"}},

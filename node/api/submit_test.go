@@ -68,7 +68,7 @@ func TestStatusByCode(t *testing.T) {
 // TestRetryAfterOfALimit: if the quota of the day is used up, the client need not ask every minute.
 func TestRetryAfterOfALimit(t *testing.T) {
 	out := receipt(pci.RejectRateLimited, knownDigest)
-	out.Receipt.Agent = &client.Standing{Until: outcome.Time(time.Now().Add(5 * time.Hour).UnixMilli())}
+	out.Receipt.Agent = &client.AgentStatus{Until: outcome.Time(time.Now().Add(5 * time.Hour).UnixMilli())}
 	s, _ := newServer(t, &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return []api.ProofResult{out}, nil }}, api.Config{})
 	w := call(s, "POST", "/v1/proofs", "{}")
 	if seconds, err := strconv.Atoi(w.Header().Get("Retry-After")); err != nil || seconds < 17_990 || seconds > 18_000 {
@@ -222,8 +222,10 @@ func TestEnvelopesOfOtherWriters(t *testing.T) {
 	if err := json.Indent(&indented, canonical, "\t", "  "); err != nil {
 		t.Fatal(err)
 	}
-	for name, body := range map[string]string{"canonical": string(canonical), "python": python, "raw UTF-8": raw,
-		"indented": indented.String(), "white space around": "\r\n\t " + python + "\n\n", "upper-case escapes": strings.ReplaceAll(python, `\ud83d\ude00`, `\uD83D\uDE00`)} {
+	for name, body := range map[string]string{
+		"canonical": string(canonical), "python": python, "raw UTF-8": raw,
+		"indented": indented.String(), "white space around": "\r\n\t " + python + "\n\n", "upper-case escapes": strings.ReplaceAll(python, `\ud83d\ude00`, `\uD83D\uDE00`),
+	} {
 		s, _ := newServer(t, &fake{}, api.Config{})
 		w := call(s, "POST", "/v1/proofs", body, "Content-Type", client.MediaJSON)
 		var r client.Receipt
@@ -245,8 +247,16 @@ func TestLines(t *testing.T) {
 		text string
 		want pci.Code
 	}{
-		{good, pci.Success}, {"", pci.RejectSchema}, {other, pci.Success}, {"not JSON", pci.RejectSchema}, {forged, pci.RejectSignature},
-		{unsigned, pci.RejectSignature}, {long, pci.RejectSchema}, {"\xff\xfe", pci.RejectSchema}, {"[" + good + "]", pci.RejectSchema}, {good + "\r", pci.Success},
+		{good, pci.Success},
+		{"", pci.RejectSchema},
+		{other, pci.Success},
+		{"not JSON", pci.RejectSchema},
+		{forged, pci.RejectSignature},
+		{unsigned, pci.RejectSignature},
+		{long, pci.RejectSchema},
+		{"\xff\xfe", pci.RejectSchema},
+		{"[" + good + "]", pci.RejectSchema},
+		{good + "\r", pci.Success},
 	}
 	f := &fake{}
 	s, reg := newServer(t, f, api.Config{})

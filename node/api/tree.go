@@ -45,10 +45,10 @@ func (s *Server) treeRoutes() []route {
 	}
 }
 
-// withStanding reads a view and the region's standing. That comes first, because it may take a request to another node.
-func (s *Server) withStanding(r *http.Request, a args, read func(view, *anchor.Standing) (any, error)) (*reply, error) {
+// withAnchorStatus reads a view and the region's standing. That comes first, because it may take a request to another node.
+func (s *Server) withAnchorStatus(r *http.Request, a args, read func(view, *anchor.Status) (any, error)) (*reply, error) {
 	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
-		standing, err := s.backend.Standing(ctx)
+		standing, err := s.backend.AnchorStatus(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -57,7 +57,7 @@ func (s *Server) withStanding(r *http.Request, a args, read func(view, *anchor.S
 }
 
 func (s *Server) tree(r *http.Request, a args) (*reply, error) {
-	return s.withStanding(r, a, func(v view, standing *anchor.Standing) (any, error) {
+	return s.withAnchorStatus(r, a, func(v view, standing *anchor.Status) (any, error) {
 		doc, err := v.Document()
 		if err != nil {
 			return nil, err
@@ -88,7 +88,7 @@ func (s *Server) link(r *http.Request, a args) (*reply, error) {
 	if key == nil {
 		return nil, unauthorised("This request needs a reader token that the child's region has signed for %s with its cosign key. Check both clocks.", s.cfg.Origin)
 	}
-	return s.withStanding(r, a, func(v view, standing *anchor.Standing) (any, error) {
+	return s.withAnchorStatus(r, a, func(v view, standing *anchor.Status) (any, error) {
 		child, last, err := v.childRegion(a[childParam], a[regionParam], *key)
 		if err != nil {
 			return nil, err
@@ -128,7 +128,7 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 
 // chainOf returns the chain of the newest anchor that has reached the root, or nil if that covers no more than have entries.
 // The state has only the last anchor, so the child names earlier ones. Any index that is not one of its anchors gets no chain.
-func (v view) chainOf(standing *anchor.Standing, child string, last *fsm.Anchor, pending string, have int64) ([]byte, error) {
+func (v view) chainOf(standing *anchor.Status, child string, last *fsm.Anchor, pending string, have int64) ([]byte, error) {
 	covered, err := standing.Size(v.View)
 	newest := int64(-1)
 	for text := range strings.SplitSeq(fmt.Sprint(pending, ",", last.Index), ",") {
@@ -165,7 +165,7 @@ func (v view) chainOf(standing *anchor.Standing, child string, last *fsm.Anchor,
 
 // rootBundle returns the bundle of an entry under the root's certificate. If prove is not nil and returns the anchored state
 // of a session, the bundle has that too.
-func (v view) rootBundle(r *http.Request, standing *anchor.Standing, index int64, prove func() (*fsm.SessionProof, error)) (json.RawMessage, error) {
+func (v view) rootBundle(r *http.Request, standing *anchor.Status, index int64, prove func() (*fsm.SessionProof, error)) (json.RawMessage, error) {
 	covered, err := standing.Size(v.View)
 	if err = cmp.Or(err, v.mayShow(r, index)); err != nil || covered <= index {
 		return nil, cmp.Or(err, errNotAtRoot)

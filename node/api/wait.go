@@ -15,19 +15,19 @@ import (
 )
 
 const (
-	// lookEvery is the shortest time between two looks of a waiting request. The state changes much more often.
-	lookEvery = 50 * time.Millisecond
+	// pollInterval is the shortest time between two looks of a waiting request. The state changes much more often.
+	pollInterval = 50 * time.Millisecond
 	// looksMax limits the number of requests that look at the same time.
 	looksMax = 8
-	// rootLookEvery is the time between two looks of a request that waits for the root. Anchors do not change the state.
-	rootLookEvery = 250 * time.Millisecond
+	// rootPollInterval is the time between two looks of a request that waits for the root. Anchors do not change the state.
+	rootPollInterval = 250 * time.Millisecond
 )
 
 type waitFor struct {
 	finality string // "" means that the request does not wait
 	timeout  time.Duration
 	// below is set if the request waits for a root above this federation. In a root, that wait is the one for attestation.
-	below *anchor.Standing
+	below *anchor.Status
 }
 
 func (a args) waitFor() (*waitFor, error) {
@@ -81,7 +81,7 @@ func (s *Server) readWaiting(r *http.Request, a args, read readFunc) (*reply, er
 		// This node now has everything that was acknowledged before the request, and gets the rest by itself.
 		consistency, from = Stale, s.lookAgain
 		if w.below != nil {
-			_ = periodic.Sleep(ctx, rootLookEvery) // the next look checks the context
+			_ = periodic.Sleep(ctx, rootPollInterval) // the next look checks the context
 		} else {
 			s.pause(ctx, changed)
 		}
@@ -93,7 +93,7 @@ func (s *Server) findRoot(ctx context.Context, w *waitFor) (err error) {
 	if w.finality != wire.FinalityRoot {
 		return nil
 	}
-	if w.below, err = s.backend.Standing(ctx); err == nil && w.below.Parent == nil {
+	if w.below, err = s.backend.AnchorStatus(ctx); err == nil && w.below.Parent == nil {
 		w.below = nil
 	}
 	return err
@@ -117,9 +117,9 @@ func (s *Server) lookAgain(ctx context.Context, c Consistency, read func(ctx con
 	return s.fromView(ctx, c, read)
 }
 
-// pause waits for a change of the state, but at least lookEvery. It returns early if the context ends or the server stops.
+// pause waits for a change of the state, but at least pollInterval. It returns early if the context ends or the server stops.
 func (s *Server) pause(ctx context.Context, changed <-chan struct{}) {
-	soonest := time.NewTimer(lookEvery)
+	soonest := time.NewTimer(pollInterval)
 	defer soonest.Stop()
 	select {
 	case <-changed:

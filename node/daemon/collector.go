@@ -17,7 +17,7 @@ const (
 	gcPercentDefault = 100
 	gcPercentMax     = 400 // bounds the garbage if the heap grows between two adjustments
 	gcPercentStep    = 50  // a change stops all goroutines, so small ones are left out
-	gcAdjustEvery    = time.Second
+	gcAdjustInterval = time.Second
 )
 
 // tuneCollector adjusts the garbage collector of the process until stop is called. It does nothing if GOGC is set.
@@ -37,7 +37,7 @@ func tuneCollector() (stop func()) {
 			percent = wanted
 			debug.SetGCPercent(percent)
 		}
-		return gcAdjustEvery
+		return gcAdjustInterval
 	})
 
 	return func() {

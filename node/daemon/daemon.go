@@ -24,8 +24,8 @@ import (
 const PortDefault = "4420"
 
 const (
-	catchUpWithin = 10 * time.Second
-	catchUpPoll   = 50 * time.Millisecond
+	catchUpTimeout = 10 * time.Second
+	catchUpPoll    = 50 * time.Millisecond
 )
 
 // Program is what the program provides for a [Daemon].
@@ -91,7 +91,7 @@ func (d *Daemon) Close() error {
 
 // CatchUp waits until the node is ready or has failed, but only for some seconds. It returns an error only if the context ends.
 func (d *Daemon) CatchUp(ctx context.Context) error {
-	for began := time.Now(); d.Node.NotReady() != "" && d.Node.Failure() == nil && time.Since(began) < catchUpWithin; {
+	for began := time.Now(); d.Node.NotReady() != "" && d.Node.Failure() == nil && time.Since(began) < catchUpTimeout; {
 		if err := periodic.Sleep(ctx, catchUpPoll); err != nil {
 			return err
 		}

@@ -89,8 +89,8 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 	}
 }
 
-// TestLiarsAreNotUsed has a member that claims to vote, and a removed voter that hides its removal.
-func TestLiarsAreNotUsed(t *testing.T) {
+// TestByzantineNodesAreNotUsed has a member that claims to vote, and a removed voter that hides its removal.
+func TestByzantineNodesAreNotUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := testhosts.InMemory(t, 3, 1)
 		removed, honest, member := r.Nodes[0], r.Nodes[1], r.Nodes[3]
@@ -102,8 +102,10 @@ func TestLiarsAreNotUsed(t *testing.T) {
 				key := v.Key.Public()
 				res.Voters = append(res.Voters, hint{key[:], p2p.OwnAddresses(v.Host)})
 			}
-			m, err := p2p.NewPeerManager(n.Host, n.Access, p2p.PeerManagerConfig{Logger: slog.New(slog.DiscardHandler),
-				Voters: func(int64, func(peer.ID) []string) ([]byte, error) { return cbor.Marshal(res) }})
+			m, err := p2p.NewPeerManager(n.Host, n.Access, p2p.PeerManagerConfig{
+				Logger: slog.New(slog.DiscardHandler),
+				Voters: func(int64, func(peer.ID) []string) ([]byte, error) { return cbor.Marshal(res) },
+			})
 			if err != nil {
 				t.Fatal(err)
 			}

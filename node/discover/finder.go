@@ -23,16 +23,16 @@ import (
 )
 
 const (
-	connectWithin = 3 * time.Second
-	askWithin     = 5 * time.Second  // for one page
-	askEvery      = 15 * time.Second // between two rounds, while the client is active
-	askEveryIdle  = 10 * time.Minute
-	askPause      = 2 * time.Second        // before a busy node is asked for its next page
-	askAgain      = 500 * time.Millisecond // after a round in which no voter answered
-	awayAfter     = 150 * time.Second      // without an answer; the voters may have changed, so the client begins with a round
-	pagesMax      = 64                     // from one node
-	passesMax     = 3                      // of a round: the nodes that the client knows, those that they name, and those that these name
-	hintsMax      = 8                      // from one node
+	connectTimeout = 3 * time.Second
+	askTimeout     = 5 * time.Second  // for one page
+	askInterval    = 15 * time.Second // between two rounds, while the client is active
+	askEveryIdle   = 10 * time.Minute
+	askPause       = 2 * time.Second        // before a busy node is asked for its next page
+	askAgain       = 500 * time.Millisecond // after a round in which no voter answered
+	awayAfter      = 150 * time.Second      // without an answer; the voters may have changed, so the client begins with a round
+	pagesMax       = 64                     // from one node
+	passesMax      = 3                      // of a round: the nodes that the client knows, those that they name, and those that these name
+	hintsMax       = 8                      // from one node
 )
 
 // ErrNotVoter means that a node answered, but did not prove that it votes in the client's region.
@@ -75,8 +75,10 @@ func NewFinder(h host.Host, trusted *federation.Document, region string, named [
 	if json.Unmarshal(state, &s) != nil {
 		s = saved{}
 	}
-	f := &Finder{host: h, named: named, book: p2p.OpenAddressBook("", nil), wake: make(chan struct{}, 1), turn: make(chan struct{}, 1),
-		next: map[peer.ID]int64{}, holds: map[peer.ID]*hold{}, history: newHistory(trusted, region)}
+	f := &Finder{
+		host: h, named: named, book: p2p.OpenAddressBook("", nil), wake: make(chan struct{}, 1), turn: make(chan struct{}, 1),
+		next: map[peer.ID]int64{}, holds: map[peer.ID]*hold{}, history: newHistory(trusted, region),
+	}
 	if known := f.history.with(s.Changes); known.seen[known.trusted] {
 		f.history = known
 	}
@@ -333,7 +335,7 @@ func (f *Finder) askAll(ctx context.Context, nodes []peer.AddrInfo, results map[
 func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
 	defer f.hold(id, lingerIdle)()
 	// libp2p would not dial an address again for minutes after it failed.
-	dial, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), connectWithin)
+	dial, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), connectTimeout)
 	defer cancel()
 	if err := p2p.Connect(dial, f.host, peer.AddrInfo{ID: id}); err != nil {
 		return nil, err
@@ -341,7 +343,7 @@ func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
 	all, size := &response{Next: f.next[id]}, 0
 	for range pagesMax {
 		var page response
-		within, cancel := context.WithTimeout(ctx, askWithin)
+		within, cancel := context.WithTimeout(ctx, askTimeout)
 		err := p2p.AskVoters(within, f.host, id, all.Next, &page)
 		cancel()
 		if errors.Is(err, p2p.ErrBusy) && size > 0 && periodic.Sleep(ctx, askPause) == nil { // nodes limit the rate of pages

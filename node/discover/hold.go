@@ -27,7 +27,7 @@ type hold struct {
 func (f *Finder) Use(voter peer.ID, active bool) (done func()) {
 	linger, every := lingerIdle, periodic.Vary(askEveryIdle)
 	if active {
-		linger, every = lingerActive, askEvery
+		linger, every = lingerActive, askInterval
 	}
 	done = f.hold(voter, linger)
 	f.mu.Lock()

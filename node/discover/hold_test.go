@@ -22,10 +22,10 @@ import (
 // laptop is a running finder with three voters.
 type laptop struct {
 	*Finder
-	t     *testing.T
-	asks  atomic.Int64
-	liar  atomic.Pointer[testhosts.Node] // it was removed, and does not say so
-	nodes []*testhosts.Node
+	t         *testing.T
+	asks      atomic.Int64
+	byzantine atomic.Pointer[testhosts.Node] // it was removed, and does not say so
+	nodes     []*testhosts.Node
 }
 
 func newLaptop(t *testing.T) *laptop {
@@ -38,7 +38,7 @@ func newLaptop(t *testing.T) *laptop {
 		m, err := p2p.NewPeerManager(n.Host, n.Access, p2p.PeerManagerConfig{Logger: log, Voters: func(int64, func(peer.ID) []string) ([]byte, error) {
 			l.asks.Add(1)
 			var res response
-			if liar := l.liar.Load(); liar != nil && liar != n {
+			if liar := l.byzantine.Load(); liar != nil && liar != n {
 				res.Changes = []change{voterChange(r.Fed.Operator("a", hour), fsm.VoterRemove, liar.Key.Public())}
 			}
 			return cbor.Marshal(res)
@@ -113,14 +113,14 @@ func TestARemovedVoterIsLeft(t *testing.T) {
 		wait     time.Duration
 		requests int
 	}{
-		"while active": {true, time.Second, int(askEvery/time.Second) + 1},
+		"while active": {true, time.Second, int(askInterval/time.Second) + 1},
 		"while idle":   {false, time.Minute, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				l := newLaptop(t)
 				liar := l.request(c.active, c.wait)
-				l.liar.Store(l.nodes[slices.IndexFunc(l.nodes, func(n *testhosts.Node) bool { return n.ID() == liar })])
+				l.byzantine.Store(l.nodes[slices.IndexFunc(l.nodes, func(n *testhosts.Node) bool { return n.ID() == liar })])
 				for i := range c.requests + 5 {
 					if l.request(c.active, c.wait) == liar && i >= c.requests {
 						t.Fatalf("request %d after its removal still goes to the voter", i+1)

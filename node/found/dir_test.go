@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestFailedFoundingLeavesNoKeys: the folder is as it was before, so the command can be repeated.
-func TestFailedFoundingLeavesNoKeys(t *testing.T) {
+// TestFailedBootstrapLeavesNoKeys: the folder is as it was before, so the command can be repeated.
+func TestFailedBootstrapLeavesNoKeys(t *testing.T) {
 	errFull := errors.New("the disk is full")
 	for _, existed := range []bool{true, false} {
 		dir := t.TempDir()

@@ -37,7 +37,7 @@ const (
 	FileActivity     = "activity.db"        // index of agents' calls; it is rebuilt if it is missing
 	FileMemory       = "memory.db"          // index of memories, on voters; it is rebuilt if it is missing
 	FileInvitation   = "invitation.json"    // of a member
-	FileFounding     = "founding"           // exists until a founding voter has voted
+	FileBootstrap    = "founding"           // exists until a founding voter has voted
 	FilePeers        = "peers.json"         // address book
 	fileLock         = "lock"               // locked while a node runs
 	filePastDocument = "federation-%d.json" // an earlier version of FileDocument
@@ -45,7 +45,7 @@ const (
 	FolderRestoring  = "restoring"          // the same, while a backup is being restored
 	FolderState      = "state"              // a voter's state
 	FolderRaft       = "raft"               // a voter's Raft log and votes
-	FolderCopies     = "copies"             // a voter's copies of the ledgers of other regions
+	FolderMirrors    = "copies"             // a voter's copies of the ledgers of other regions
 )
 
 const homeVersion = 1
@@ -144,7 +144,7 @@ func Fill(dir, from string) error {
 	if _, err := os.Stat(filepath.Join(dir, FileNode)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	names := []string{FileDocument, FileInvitation, FileFounding, FileLogKey, FileCosignKey}
+	names := []string{FileDocument, FileInvitation, FileBootstrap, FileLogKey, FileCosignKey}
 	for _, key := range []string{FileLogKey, FileCosignKey} { // later keys have a number in their names
 		later, err := filepath.Glob(filepath.Join(from, strings.TrimSuffix(key, ".key")+"-*.key"))
 		if err != nil {
@@ -370,10 +370,10 @@ func WithAdvice(home string, err error) error {
 	return err
 }
 
-// CopyFolder returns the folder of a region's copy. Each generation has its own, because it has another ledger.
-func CopyFolder(d *federation.Document, region string) string {
+// MirrorFolder returns the folder of a region's copy. Each generation has its own, because it has another ledger.
+func MirrorFolder(d *federation.Document, region string) string {
 	if r, ok := d.Region(region); ok && r.Generation > 0 {
-		return filepath.Join(FolderCopies, fmt.Sprintf("%s@%d.copy", region, r.Generation))
+		return filepath.Join(FolderMirrors, fmt.Sprintf("%s@%d.copy", region, r.Generation))
 	}
-	return filepath.Join(FolderCopies, region+".copy") // the suffix makes a name of only dots safe
+	return filepath.Join(FolderMirrors, region+".copy") // the suffix makes a name of only dots safe
 }

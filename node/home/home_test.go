@@ -87,9 +87,9 @@ func TestHomeKeepsPastDocuments(t *testing.T) {
 }
 
 // The name of a region must not work as a path, even with dots.
-func TestCopiesStayInTheirFolder(t *testing.T) {
+func TestMirrorsStayInTheirFolder(t *testing.T) {
 	for _, region := range []string{".", "..", "...", "eu"} {
-		if got := filepath.Dir(CopyFolder(testfed.New(1, 1).Document, region)); got != FolderCopies {
+		if got := filepath.Dir(MirrorFolder(testfed.New(1, 1).Document, region)); got != FolderMirrors {
 			t.Errorf("the copy of %q is in %q", region, got)
 		}
 	}

@@ -44,8 +44,8 @@ func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (repo
 	return report, err
 }
 
-// FsckCopy is [Fsck] for the copy of another region's ledger. A damaged copy may be deleted; the node makes another.
-func FsckCopy(ctx context.Context, dir, regionName, scratch string, progress fsm.Progress) (report FsckReport, err error) {
+// FsckMirror is [Fsck] for the copy of another region's ledger. A damaged copy may be deleted; the node makes another.
+func FsckMirror(ctx context.Context, dir, regionName, scratch string, progress fsm.Progress) (report FsckReport, err error) {
 	h, err := home.Open(dir)
 	if err != nil {
 		return report, err
@@ -56,7 +56,7 @@ func FsckCopy(ctx context.Context, dir, regionName, scratch string, progress fsm
 	if _, known := h.Document.Region(regionName); !known || regionName == h.Identity.Region {
 		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no copy of it", regionName, dir)
 	}
-	report.Home, report.Folder = dir, h.Path(home.CopyFolder(h.Document, regionName))
+	report.Home, report.Folder = dir, h.Path(home.MirrorFolder(h.Document, regionName))
 	err = report.fsck(ctx, fsm.Config{Region: regionName, Own: h.Document}, scratch, progress)
 	return report, err
 }

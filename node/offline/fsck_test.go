@@ -60,13 +60,13 @@ func contents(t *testing.T, dir string) map[string]string {
 }
 
 // A member that never joined has no document that could name another region.
-func TestFsckOfACopyBeforeJoining(t *testing.T) {
+func TestFsckOfAMirrorBeforeJoining(t *testing.T) {
 	dir := t.TempDir()
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, home.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"member"}`), 0o600),
 		testfed.Key("member").Save(filepath.Join(dir, home.FileNodeKey))); err != nil {
 		t.Fatal(err)
 	}
-	_, err := FsckCopy(t.Context(), dir, "b", t.TempDir(), func(string, int64, int64) {})
+	_, err := FsckMirror(t.Context(), dir, "b", t.TempDir(), func(string, int64, int64) {})
 	if err == nil || !strings.Contains(err.Error(), "--join") {
 		t.Errorf("got %v, want an error that says how to join", err)
 	}

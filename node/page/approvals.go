@@ -180,7 +180,7 @@ func newAsk(q *request, w Waiting) ask {
 const (
 	bodyBytesMax = 4 << 10
 	triesMax     = 5 // wrong passphrases
-	triesWithin  = 10 * time.Minute
+	triesWindow  = 10 * time.Minute
 )
 
 // tries counts wrong passphrases, so that nobody can find the right one by guessing.
@@ -193,7 +193,7 @@ type tries struct {
 func (t *tries) take() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for len(t.wrong) > 0 && time.Since(t.wrong[0]) > triesWithin {
+	for len(t.wrong) > 0 && time.Since(t.wrong[0]) > triesWindow {
 		t.wrong = t.wrong[1:]
 	}
 	if len(t.wrong) >= triesMax {

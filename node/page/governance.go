@@ -21,7 +21,7 @@ const (
 )
 
 type governancePage struct {
-	law
+	constitutionView
 	All           *tally
 	Agents, Rules []*tally
 	Checks        []*tally // other reasons for which calls were stopped
@@ -121,9 +121,9 @@ func (m tallies) sorted() []*tally {
 }
 
 func (h *Handler) governance(q *request) (*content, error) {
-	p := &governancePage{law: h.law(q), All: &tally{}}
+	p := &governancePage{constitutionView: h.constitution(q), All: &tally{}}
 	rules, agents := tallies{}, tallies{}
-	for _, r := range p.law.Rules {
+	for _, r := range p.constitutionView.Rules {
 		rules.of(r.Name).Rule = &r
 	}
 	err := p.count(q, rules, agents)
@@ -170,8 +170,8 @@ func (p *governancePage) count(q *request, rules, agents tallies) error {
 	return err
 }
 
-// law has the parts of the constitution that the pages show.
-type law struct {
+// constitutionView has the parts of the constitution that the pages show.
+type constitutionView struct {
 	Thresholds struct {
 		FateMin   float64 `json:"fate_min"`
 		IhsanMin  float64 `json:"ihsan_min"`
@@ -187,8 +187,8 @@ type rule struct {
 	Ask     *struct{} `json:"ask"` // nil if the rule denies
 }
 
-// law returns the constitution in force, or an empty one if the region does not answer.
-func (h *Handler) law(q *request) (l law) {
+// constitution returns the constitution in force, or an empty one if the region does not answer.
+func (h *Handler) constitution(q *request) (l constitutionView) {
 	p, err := h.cfg.Region.Policy(q.Context())
 	if err == nil {
 		err = json.Unmarshal(p.Constitution, &l)

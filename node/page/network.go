@@ -43,7 +43,7 @@ type figure struct {
 
 type regionRow struct {
 	client.NetworkRegion
-	Copy         *client.RegionStatus // nil for the own region
+	Mirror       *client.RegionStatus // nil for the own region
 	State, Class string               // what is wrong, if anything
 	Convicted    bool
 	Age, RTT     string
@@ -99,7 +99,7 @@ func (s *regionView) regionRow(n client.NetworkRegion) *regionRow {
 	}
 	o := &client.RegionStatus{Evidence: n.Region == s.Region && s.Attestation.Evidence}
 	if i := slices.IndexFunc(s.Regions, func(o client.RegionStatus) bool { return o.Region == n.Region }); i >= 0 {
-		o, r.Copy = &s.Regions[i], &s.Regions[i]
+		o, r.Mirror = &s.Regions[i], &s.Regions[i]
 	}
 	switch {
 	case o.Evidence:
@@ -263,7 +263,7 @@ type regionView struct {
 
 const (
 	statusValidFor = time.Second     // many open tabs cause only one request
-	statusWithin   = 4 * time.Second // after this, the page says that the node does not answer
+	statusTimeout  = 4 * time.Second // after this, the page says that the node does not answer
 )
 
 // statusCache gets the status of the region, at most once a second.
@@ -279,7 +279,7 @@ func (l *statusCache) get(ctx context.Context) *regionView {
 	if l.last != nil && time.Since(l.last.at) < statusValidFor {
 		return l.last
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), statusWithin) // other requests use the result too
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), statusTimeout) // other requests use the result too
 	defer cancel()
 	s := &regionView{}
 	s.Status, s.err = l.region.Status(ctx)

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	lookEvery   = 2 * time.Second // interval for checking an open page for changes
-	restTimes   = 50              // a page that is slow to render is checked less often, so that the node can do other work
-	writeWithin = 10 * time.Second
-	retryMillis = 2000
+	pollInterval = 2 * time.Second // interval for checking an open page for changes
+	restTimes    = 50              // a page that is slow to render is checked less often, so that the node can do other work
+	writeTimeout = 10 * time.Second
+	retryMillis  = 2000
 )
 
 // stream sends the page each time it changes, until the browser closes the stream.
@@ -23,7 +23,7 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
 	w.Header().Set("Content-Type", client.MediaEvents)
 	w.Header().Set("X-Accel-Buffering", "no") // tells proxies not to delay changes
 	send := func(text []byte) error {
-		_ = to.SetWriteDeadline(time.Now().Add(writeWithin)) // some writers have no deadline
+		_ = to.SetWriteDeadline(time.Now().Add(writeTimeout)) // some writers have no deadline
 		if _, err := w.Write(text); err != nil {
 			return err
 		}
@@ -31,16 +31,16 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
 	}
 	err := send(fmt.Appendf(nil, "retry: %d\n\n", retryMillis))
 	var sent []byte
-	next, beat := lookEvery, time.Now()
+	next, beat := pollInterval, time.Now()
 	for err == nil && periodic.Sleep(r.Context(), next) == nil {
 		began := time.Now()
 		text, status := h.render(r, v)
-		next = min(max(lookEvery, restTimes*time.Since(began)), client.EventBeat)
+		next = min(max(pollInterval, restTimes*time.Since(began)), client.EventBeat)
 		switch {
 		case status == http.StatusOK && !bytes.Equal(text, sent):
 			sent, beat = text, time.Now()
 			err = send(eventOf(text))
-		case time.Since(beat) >= client.EventBeat-lookEvery:
+		case time.Since(beat) >= client.EventBeat-pollInterval:
 			beat = time.Now()
 			err = send([]byte(":\n\n"))
 		}

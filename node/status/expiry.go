@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	expiryCheckEvery = time.Minute
-	expiryLogEvery   = 24 * time.Hour
+	expiryCheckInterval = time.Minute
+	expiryLogInterval   = 24 * time.Hour
 )
 
 // expiring lists what a node needs and what has a date of expiry. The status, a metric and the log show each.
@@ -59,10 +59,10 @@ func (rp *Reporter) logExpiries(now time.Time) {
 	if now.Before(rp.expiryCheck) {
 		return
 	}
-	rp.expiryCheck = now.Add(expiryCheckEvery)
+	rp.expiryCheck = now.Add(expiryCheckInterval)
 	for _, what := range expiring() {
 		if at, ok := rp.expiry(what); ok && at.Sub(rp.Wall()) < wire.ExpiresSoon {
-			rp.expiryCheck = now.Add(expiryLogEvery)
+			rp.expiryCheck = now.Add(expiryLogInterval)
 			rp.Logger.Warn("this node's "+what+" expires soon or has expired: `bizra status` says how to renew it", "expires", at.UTC().Format(time.RFC3339))
 		}
 	}

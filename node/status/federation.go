@@ -48,8 +48,11 @@ func (a *Alarms) all(st *attest.MachineStatus) []wire.AlarmEvent {
 	a.mu.Unlock()
 	for i := range st.Regions {
 		r := &st.Regions[i]
-		for _, one := range []wire.AlarmEvent{{Kind: wire.AlarmRefused, Detail: r.Refuses}, {Kind: wire.AlarmRefuses, Detail: r.Refused},
-			{Kind: wire.AlarmDiverged, Detail: r.Diverged}} {
+		for _, one := range []wire.AlarmEvent{
+			{Kind: wire.AlarmRefused, Detail: r.Refuses},
+			{Kind: wire.AlarmRefuses, Detail: r.Refused},
+			{Kind: wire.AlarmDiverged, Detail: r.Diverged},
+		} {
 			if one.Detail != "" {
 				one.Region = r.Region
 				list = append(list, one)
@@ -296,8 +299,10 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 	for _, name := range rp.Roster.Document().RegionNames() {
 		sum, cert := summaries[name], rp.Certificates.Newest(name)
 		signers := checkpoint.Signers(string(cert.Note))
-		r := wire.NetworkRegion{Region: name, Voters: sum.Voters, VotersAlive: sum.VotersAlive, RTTMillis: nearest[name], Certified: cert.Size,
-			Cosigners: signers[min(1, len(signers)):], Time: timeOf(cert.Note, time.Now())}
+		r := wire.NetworkRegion{
+			Region: name, Voters: sum.Voters, VotersAlive: sum.VotersAlive, RTTMillis: nearest[name], Certified: cert.Size,
+			Cosigners: signers[min(1, len(signers)):], Time: timeOf(cert.Note, time.Now()),
+		}
 		if sum.Leader != "" {
 			r.Leader = cmp.Or(names[sum.Leader.String()].Name, sum.Leader.String())
 		}
@@ -350,14 +355,16 @@ func (rp *Reporter) Federation() (*wire.FederationStatus, error) {
 
 // Regions returns the status of the copies of other regions.
 func (rp *Reporter) Regions() []wire.RegionStatus {
-	c := rp.Copies()
+	c := rp.Mirrors()
 	if c == nil {
 		return nil
 	}
 	var list []wire.RegionStatus
 	for _, st := range c.Status() {
-		r := wire.RegionStatus{Region: st.Region, Following: st.Following || st.Standby && st.Open, Size: st.Size, LagEntries: st.LagEntries, LagMillis: st.LagMillis,
-			AgeMillis: st.Age.Milliseconds(), Refused: st.Refused, Rebuilt: st.Rebuilt}
+		r := wire.RegionStatus{
+			Region: st.Region, Following: st.Following || st.Standby && st.Open, Size: st.Size, LagEntries: st.LagEntries, LagMillis: st.LagMillis,
+			AgeMillis: st.Age.Milliseconds(), Refused: st.Refused, Rebuilt: st.Rebuilt,
+		}
 		if st.Seal != nil {
 			r.Seal = sealStatus(st.Seal)
 		}

@@ -37,10 +37,14 @@ const snapshotFailed = "failed"
 // NewMetrics registers the metrics that events update. [Reporter.RegisterGauges] adds those that are read on demand.
 func NewMetrics(registry prometheus.Registerer) *Metrics {
 	s, buckets := instrument.New(registry, "bizra", nil), prometheus.ExponentialBuckets
-	instrument.Register(s, prometheus.Collector(ntuTimer{prometheus.NewHistogram(prometheus.HistogramOpts{Name: "bizra_ntu_seconds",
-		Help: "One NTU observation on this processor, measured at each scrape.", Buckets: buckets(0.000000025, 2, 10)})}))
-	layers := instrument.Register(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "bizra_fsm_layer_seconds",
-		Help: "What one proof cost in a layer of the state machine, on every voter.", Buckets: buckets(0.0000002, 4, 11)}, []string{"layer"}))
+	instrument.Register(s, prometheus.Collector(ntuTimer{prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name: "bizra_ntu_seconds",
+		Help: "One NTU observation on this processor, measured at each scrape.", Buckets: buckets(0.000000025, 2, 10),
+	})}))
+	layers := instrument.Register(s, prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "bizra_fsm_layer_seconds",
+		Help: "What one proof cost in a layer of the state machine, on every voter.", Buckets: buckets(0.0000002, 4, 11),
+	}, []string{"layer"}))
 	m := &Metrics{
 		decided:    s.Counters("fsm_proofs_total", "Proofs applied by the state machine, by the name of their code.", "code"),
 		commit:     s.Histogram("raft_commit_seconds", "Time from the proposal of a Raft entry to its result, on the leader.", buckets(0.0005, 2, 14)),
@@ -203,13 +207,13 @@ type marketMetrics struct {
 
 type marketGauge struct {
 	*prometheus.Desc
-	of func(*fsm.MarketStanding) float64
+	of func(*fsm.MarketStatus) float64
 }
 
 // unitGauge has a series for each resource.
 type unitGauge struct {
 	*prometheus.Desc
-	of func(*fsm.MarketStanding, market.Resource) float64
+	of func(*fsm.MarketStatus, market.Resource) float64
 }
 
 func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
@@ -218,17 +222,17 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 	}
 	credits := func(micro int64) float64 { return float64(micro) / market.Credit }
 	return &marketMetrics{state, []marketGauge{
-		{desc("gini", "Gini coefficient of declared value per holder: after each epoch at most 0.35."), func(s *fsm.MarketStanding) float64 { return s.Gini.Float64() }},
-		{desc("holders", "Owners with a licence."), func(s *fsm.MarketStanding) float64 { return float64(s.Gini.Holders()) }},
-		{desc("declared_credits", "Sum of the prices of all licences."), func(s *fsm.MarketStanding) float64 { return credits(s.Gini.Total()) }},
-		{desc("supply_credits", "All credits."), func(s *fsm.MarketStanding) float64 { return credits(s.Head.Supply) }},
-		{desc("treasury_credits", "Credits that were not granted, or were paid for licences that nobody held."), func(s *fsm.MarketStanding) float64 { return credits(s.Head.Treasury) }},
-		{desc("pot_credits", "Tax to be paid out at the next epoch."), func(s *fsm.MarketStanding) float64 { return credits(s.Head.Pot) }},
-		{desc("epochs", "Epochs settled since the market was founded."), func(s *fsm.MarketStanding) float64 { return float64(s.Head.Epoch) }},
+		{desc("gini", "Gini coefficient of declared value per holder: after each epoch at most 0.35."), func(s *fsm.MarketStatus) float64 { return s.Gini.Float64() }},
+		{desc("holders", "Owners with a licence."), func(s *fsm.MarketStatus) float64 { return float64(s.Gini.Holders()) }},
+		{desc("declared_credits", "Sum of the prices of all licences."), func(s *fsm.MarketStatus) float64 { return credits(s.Gini.Total()) }},
+		{desc("supply_credits", "All credits."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Supply) }},
+		{desc("treasury_credits", "Credits that were not granted, or were paid for licences that nobody held."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Treasury) }},
+		{desc("pot_credits", "Tax to be paid out at the next epoch."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Pot) }},
+		{desc("epochs", "Epochs settled since the market was founded."), func(s *fsm.MarketStatus) float64 { return float64(s.Head.Epoch) }},
 	}, []unitGauge{
-		{desc("units_issued", "Units under licence, by resource.", "resource"), func(s *fsm.MarketStanding, r market.Resource) float64 { return float64(s.Head.Issued[r]) }},
-		{desc("units_capacity", "All units, by resource.", "resource"), func(s *fsm.MarketStanding, r market.Resource) float64 { return float64(s.Rules.Capacity[r]) }},
-		{desc("unit_price_credits", "Price of a unit that nobody holds, by resource.", "resource"), func(s *fsm.MarketStanding, r market.Resource) float64 { return credits(s.Rules.UnitPrice[r]) }},
+		{desc("units_issued", "Units under licence, by resource.", "resource"), func(s *fsm.MarketStatus, r market.Resource) float64 { return float64(s.Head.Issued[r]) }},
+		{desc("units_capacity", "All units, by resource.", "resource"), func(s *fsm.MarketStatus, r market.Resource) float64 { return float64(s.Rules.Capacity[r]) }},
+		{desc("unit_price_credits", "Price of a unit that nobody holds, by resource.", "resource"), func(s *fsm.MarketStatus, r market.Resource) float64 { return credits(s.Rules.UnitPrice[r]) }},
 	}}
 }
 

@@ -49,7 +49,7 @@ func (rp *Reporter) voterNotReady(r *region.Region) string {
 	switch err := r.Failed(); {
 	case err != nil:
 		return "this voter has stopped: " + err.Error()
-	case r.Phase() == region.PhaseFounding:
+	case r.Phase() == region.PhaseBootstrap:
 		return "the region is not founded yet: not all of its founding voters have started" + rp.missingVoters()
 	case rp.Roster.Removed(r):
 		return voters.ErrRemoved.Error()
@@ -84,14 +84,14 @@ func (rp *Reporter) ledgerSize() int64 {
 	return size
 }
 
-const waitCheckEvery = 2 * time.Second
+const waitCheckInterval = 2 * time.Second
 
 // LogWaiting logs why this node cannot serve if that lasts, when the reason changes, and as a reminder. It also warns of what expires soon.
 // Only one goroutine may call it.
 func (rp *Reporter) LogWaiting() {
 	now, w := time.Now(), &rp.waits
 	rp.logExpiries(now)
-	if now.Sub(rp.waitsChecked) < waitCheckEvery {
+	if now.Sub(rp.waitsChecked) < waitCheckInterval {
 		return
 	}
 	rp.waitsChecked = now

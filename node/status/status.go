@@ -58,8 +58,8 @@ type Reporter struct {
 	Chooser     *amend.Driver
 	Router      *gossip.Router
 	Liveness    *members.Service
-	Voters      func() *voters.Voters // nil on a member
-	Copies      func() *follow.Copies // nil on a member, and if there are no other regions
+	Voters      func() *voters.Voters  // nil on a member
+	Mirrors     func() *follow.Mirrors // nil on a member, and if there are no other regions
 	Attest      func() attest.MachineStatus
 	WordsOnly   func() bool
 	Logger      *slog.Logger
@@ -120,18 +120,22 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 	doc := rp.inForce()
 	digest := doc.Digest()
 	key := federation.Key(rp.Home.NodeKey.Public())
-	s := &wire.Status{Program: rp.Program, Federation: doc.Name, Region: rp.Home.Identity.Region, Node: rp.Home.Identity.Name,
+	s := &wire.Status{
+		Program: rp.Program, Federation: doc.Name, Region: rp.Home.Identity.Region, Node: rp.Home.Identity.Name,
 		NodeKey: key.String(), PeerID: rp.Host.ID().String(), Role: wire.RoleMember, Addresses: p2p.FullAddresses(rp.Host), HTTP: rp.HTTPAddress(),
 		Reason: rp.NotReady(), Started: rp.Started.UTC().Format(time.RFC3339), Voters: []wire.VoterStatus{},
-		Document: wire.DocumentStatus{Version: doc.Version, Digest: hex.EncodeToString(digest[:]), PolicyHash: doc.Constitution.PolicyHash(), EndedBy: rp.Chooser.EndedBy()}}
+		Document: wire.DocumentStatus{Version: doc.Version, Digest: hex.EncodeToString(digest[:]), PolicyHash: doc.Constitution.PolicyHash(), EndedBy: rp.Chooser.EndedBy()},
+	}
 	s.Ready, s.ReloadFailed, s.WordsOnly, s.Expiries = s.Reason == "", rp.ReloadFailed.Load(), rp.WordsOnly(), rp.expiries()
 	names := nodeNames(rp.Roster.ByID())
 	if r := rp.Roster.Raft(); r != nil {
 		st := r.Status()
 		s.Role, s.Removed = wire.RoleVoter, rp.Roster.Removed(r)
 		leader, _ := names.of(string(st.Leader))
-		s.Raft = wire.RaftStatus{State: strings.ToLower(st.Role), Term: st.Term, Leader: leader, LastIndex: st.LastIndex,
-			CommitIndex: st.CommitIndex, AppliedIndex: st.AppliedIndex, Receiving: st.Receiving}
+		s.Raft = wire.RaftStatus{
+			State: strings.ToLower(st.Role), Term: st.Term, Leader: leader, LastIndex: st.LastIndex,
+			CommitIndex: st.CommitIndex, AppliedIndex: st.AppliedIndex, Receiving: st.Receiving,
+		}
 		s.Voters = rp.voterStatus(names, st, s.Removed)
 		if st.Free != nil {
 			s.Disk = &wire.DiskStatus{FreeBytes: st.Free.Bytes, FreeFiles: st.Free.Files, MinBytes: st.DiskFreeMin, Low: st.DiskLow}
@@ -236,8 +240,8 @@ func (rp *Reporter) inForce() *federation.Document {
 }
 
 const (
-	probeTTL     = 2 * time.Second // before the other voters are probed again
-	vitalsWithin = time.Second
+	probeTTL      = 2 * time.Second // before the other voters are probed again
+	vitalsTimeout = time.Second
 )
 
 // probe has the last results of asking all other voters for something. They are only asked when somebody wants to know.
@@ -322,7 +326,7 @@ func (rp *Reporter) askVital(ctx context.Context, p peer.ID) vital {
 	if !p2p.Connected(rp.Host, p) {
 		return vital{peer: p}
 	}
-	ctx, cancel := context.WithTimeout(ctx, vitalsWithin)
+	ctx, cancel := context.WithTimeout(ctx, vitalsTimeout)
 	defer cancel()
 	began, wall := time.Now(), rp.Wall()
 	s, err := rp.Asker.Status(ctx, p)

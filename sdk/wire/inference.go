@@ -23,13 +23,13 @@ type Answered struct {
 	Cut          bool `json:"cut,omitempty"`           // a limit of tokens cut the answer or the prompt
 	BadArguments bool `json:"bad_arguments,omitempty"` // the arguments of a tool call are not valid JSON
 
-	Request Sealed `json:"request,omitzero"`  // missing if the gateway was killed
-	Answer  Sealed `json:"answer,omitzero"`   // likewise
-	Receipt string `json:"receipt,omitempty"` // digest of the receipt that a peer signed
+	Request SaltedDigest `json:"request,omitzero"`  // missing if the gateway was killed
+	Answer  SaltedDigest `json:"answer,omitzero"`   // likewise
+	Receipt string       `json:"receipt,omitempty"` // digest of the receipt that a peer signed
 }
 
-// Sealed is a salted digest of a text. The machine that made the proof can derive the salt.
-type Sealed struct {
+// SaltedDigest is a salted digest of a text. The machine that made the proof can derive the salt.
+type SaltedDigest struct {
 	Digest string `json:"digest"` // HMAC-SHA-256 of the text under the salt, 64 hexadecimal digits
 	Ref    string `json:"ref"`    // reference for deriving the salt, 32 hexadecimal digits
 }

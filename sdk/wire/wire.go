@@ -53,10 +53,10 @@ const (
 type (
 	// Receipt is the result of one proof.
 	Receipt = outcome.Receipt
-	// Ruling is the rule of the constitution that matched a transition to computing.
-	Ruling = outcome.Ruling
-	// Standing has the results of an agent's proofs so far, and its present limits.
-	Standing = outcome.Standing
+	// RuleDecision is the rule of the constitution that matched a transition to computing.
+	RuleDecision = outcome.RuleDecision
+	// AgentStatus has the results of an agent's proofs so far, and its present limits.
+	AgentStatus = outcome.AgentStatus
 	// Trade is the result of a market action.
 	Trade = outcome.Trade
 	// Epoch is a settlement of a market.

@@ -36,8 +36,8 @@ const (
 )
 
 const (
-	flushWithin = 20 * time.Second // what is left then stays in the outbox for the next process
-	rulesWithin = 3 * time.Second  // for a call that arrives before the first contact with the region
+	flushTimeout = 20 * time.Second // what is left then stays in the outbox for the next process
+	rulesTimeout = 3 * time.Second  // for a call that arrives before the first contact with the region
 )
 
 var errNotSetUp = errors.New("bizra is not set up")
@@ -157,7 +157,7 @@ func (g *Governor) Before(ctx context.Context, c *govern.Call) govern.Decision {
 // ready returns an error unless there is a key and room for the agent, and there are rules. The built-in rules may be weaker than a container's.
 func (g *Governor) ready(ctx context.Context, agent string) error {
 	if g.agent != "" && !g.hasRules.Load() {
-		ctx, cancel := context.WithTimeout(ctx, rulesWithin)
+		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
 		defer cancel()
 		if err := g.home.CheckPin(ctx); err != nil {
 			return fmt.Errorf("the region has not sent its rules yet: check %s and %s, then try again (%w)", envNode, envDigest, err)
@@ -199,7 +199,7 @@ func (g *Governor) Close(ctx context.Context) error {
 	if g.fault != nil || autostart.Running(filepath.Join(g.home.Dir, govern.FileServiceLock)) != 0 {
 		return nil // Open or Before has reported it
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 	if _, err := g.home.Flush(ctx); err != nil {
 		return fmt.Errorf("%w. They stay in %s, and the next start submits them", err, g.home.Dir)

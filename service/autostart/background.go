@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	stopWithin = 30 * time.Second
-	stopPoll   = 20 * time.Millisecond
+	stopTimeout = 30 * time.Second
+	stopPoll    = 20 * time.Millisecond
 )
 
 // backgroundManager runs the service as a process that survives the end of the terminal session.
@@ -60,11 +60,11 @@ func (m *backgroundManager) Stop(ctx context.Context) error {
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && !errors.Is(err, syscall.ESRCH) {
 		return fmt.Errorf("stop the service, process %d: %w", pid, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, stopWithin)
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	for Running(m.service.LockFile) != 0 {
 		if periodic.Sleep(ctx, stopPoll) != nil {
-			return fmt.Errorf("the service, process %d, did not stop within %v: end it with `kill -9 %d`; it loses nothing", pid, stopWithin, pid)
+			return fmt.Errorf("the service, process %d, did not stop within %v: end it with `kill -9 %d`; it loses nothing", pid, stopTimeout, pid)
 		}
 	}
 	return nil

@@ -27,13 +27,13 @@ import (
 const Route = "/v1/calls"
 
 const (
-	askWithin = 2 * time.Minute // the first query may have to read the whole log
-	lockPoll  = 50 * time.Millisecond
+	askTimeout = 2 * time.Minute // the first query may have to read the whole log
+	lockPoll   = 50 * time.Millisecond
 )
 
 // Own opens the index for the service. Until release is called, every [Log] asks the service. Own waits for queries that have begun.
 func Own(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func() error, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askWithin)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	for {
 		if x, release, err = open(ctx, dir, syscall.LOCK_EX); !errors.Is(err, errLocked) {
@@ -73,7 +73,7 @@ var ErrNoAnswer = errors.New("the service does not answer")
 // ask asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or busy.
 func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 	dir := userdir.Dir(l.Governor.Dir)
-	for within := time.Now().Add(askWithin); ; {
+	for within := time.Now().Add(askTimeout); ; {
 		x, release, err := open(ctx, dir, syscall.LOCK_SH)
 		if err == nil {
 			a, err := Search(ctx, x, l.Governor, q)

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	place        = "log"
+	cursorLog    = "log"
 	linesAtATime = 1000 // in one transaction
 )
 
@@ -29,7 +29,7 @@ func Read(ctx context.Context, x *activity.Index, h *govern.Governor) error {
 	for lines := linesAtATime; lines == linesAtATime; {
 		lines = 0
 		err := x.Write(ctx, func(w *activity.Writer) error {
-			from := w.Place(place)
+			from := w.Cursor(cursorLog)
 			var added []string
 			next, err := h.ReadLog(from, linesAtATime, func(r *govern.LogLine) error {
 				lines++
@@ -46,7 +46,7 @@ func Read(ctx context.Context, x *activity.Index, h *govern.Governor) error {
 					return err
 				}
 			}
-			return w.SetPlace(place, next)
+			return w.SetCursor(cursorLog, next)
 		})
 		if err != nil {
 			return err
@@ -65,7 +65,8 @@ func add(w *activity.Writer, h *govern.Governor, host string, r *govern.LogLine)
 		row := &activity.Row{Record: r.ID, Line: activity.LineKey(r.At, r.ID), Awaits: r.Awaits, Call: client.Call{
 			At: r.At, AgentID: h.Config.Name + "." + r.Agent, Agent: r.Agent, Subagent: r.SubagentType, Person: h.Config.Person, Host: host,
 			Folder: r.Folder, Project: r.Project, Tool: r.Tool, Command: r.Command, Effects: r.Effects, Main: r.Main, Rule: r.Rule, Message: r.Message, Part: r.Part,
-			Inference: r.Model, Audit: r.Audit}}
+			Inference: r.Model, Audit: r.Audit,
+		}}
 		row.Command = cmp.Or(row.Command, words.ModelCommand(&row.Call))
 		if r.Approval != govern.ApprovalClick {
 			row.Used = r.Approval

@@ -16,11 +16,11 @@ import (
 	"github.com/bizra/bizra/service/govern"
 )
 
-const reachWithin = 5 * time.Second
+const reachTimeout = 5 * time.Second
 
 // Compare compares the calls with the given ids with their proofs, or all calls.
 func (l *Log) Compare(ctx context.Context, only ...string) (same int, differ []govern.Difference, err error) {
-	c := l.Governor.Connect(client.Config{RetriesMax: -1, AttemptTimeout: reachWithin, Stale: true, UserAgent: l.UserAgent})
+	c := l.Governor.Connect(client.Config{RetriesMax: -1, AttemptTimeout: reachTimeout, Stale: true, UserAgent: l.UserAgent})
 	defer c.Close()
 	return l.Governor.CompareLog(proofsOf(ctx, c, l.ReaderToken), only...)
 }
@@ -36,7 +36,7 @@ func (l *Log) MarkChanged(ctx context.Context, calls []client.Call) {
 	if len(byID) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, reachWithin)
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	_, differ, _ := l.Compare(ctx, slices.Collect(maps.Keys(byID))...) // `bizra doctor` reports the error
 	for _, d := range differ {

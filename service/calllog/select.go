@@ -53,7 +53,7 @@ func Newest(ctx context.Context, from Source, q client.ActivityQuery, filter *Fi
 	}
 }
 
-const followEvery = 300 * time.Millisecond
+const followInterval = 300 * time.Millisecond
 
 // Follow calls each for the selected calls after q.After, until the context ends. If the region was restored from a backup, it calls
 // restored, and continues after the newest call that has survived.
@@ -81,7 +81,7 @@ func Follow(ctx context.Context, from Source, q client.ActivityQuery, filter *Fi
 			}
 		}
 		if page.Next == 0 {
-			_ = periodic.Sleep(ctx, followEvery) // the next request returns the context's error
+			_ = periodic.Sleep(ctx, followInterval) // the next request returns the context's error
 		}
 	}
 }
@@ -96,7 +96,7 @@ func lastKept(ctx context.Context, from Source, number, kept int64) (int64, erro
 
 		// The index is built again after a restore. Until then its newest call is too old, and others would come twice.
 		if page.Behind != nil {
-			if err := periodic.Sleep(ctx, followEvery); err != nil {
+			if err := periodic.Sleep(ctx, followInterval); err != nil {
 				return 0, err
 			}
 			continue

@@ -39,9 +39,9 @@ const (
 	sessionBytesMax = 128
 	bodyBytesMax    = 32 << 20  // decoded
 	bodiesBytesMax  = 256 << 20 // of all requests; further ones wait
-	headerWithin    = 10 * time.Second
-	uploadWithin    = time.Minute
-	writeWithin     = 2 * uploadWithin // for each part of an answer; a refusal leaves only after the rest of the request
+	headerTimeout   = 10 * time.Second
+	uploadTimeout   = time.Minute
+	writeTimeout    = 2 * uploadTimeout // for each part of an answer; a refusal leaves only after the rest of the request
 
 	// One token leaves a quarter to the others.
 	tokenRequestsMax = requestsMax * 3 / 4
@@ -72,9 +72,11 @@ func newQuota(requests, bytes int64) quota {
 
 func newGateway(g *govern.Governor) *gateway {
 	peers := &pool.Peers{}
-	return &gateway{governor: g, peers: peers, quota: newQuota(requestsMax, bodiesBytesMax),
+	return &gateway{
+		governor: g, peers: peers, quota: newQuota(requestsMax, bodiesBytesMax),
 		sessions: sessions{open: map[sessionKey]sessionUse{}, fellBack: map[[2]string]string{}},
-		registry: models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: peers.To})}
+		registry: models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: peers.To}),
+	}
 }
 
 // exchange is one request of a client, and its answer.
@@ -97,7 +99,7 @@ type timedWriter struct{ http.ResponseWriter }
 func (w timedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (w timedWriter) Write(p []byte) (int, error) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeWithin)) // the write fails too
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(writeTimeout)) // the write fails too
 	return w.ResponseWriter.Write(p)
 }
 
@@ -124,7 +126,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		presented = bearer
 	}
 	x := &exchange{w: timedWriter{w}, r: r, api: api, token: readToken(g.governor.Dir, digestOf(presented))}
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadWithin)) // net/http clears it at the end of the body
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadTimeout)) // net/http clears it at the end of the body
 	if x.token == nil {
 		w.Header().Set("Connection", "close")
 	} else {
@@ -193,7 +195,7 @@ func (g *gateway) receive(x *exchange) {
 		return
 	}
 	release := func(n int64) { g.bodies.Release(n); x.quota.bodies.Release(n) }
-	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(uploadWithin)) // the wait for memory does not count
+	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(uploadTimeout)) // the wait for memory does not count
 	body, err := readBody(x.r.Header, x.r.Body, size)
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Time{})
 	used := min(int64(len(body)), share)
@@ -203,7 +205,7 @@ func (g *gateway) receive(x *exchange) {
 		x.request, err = dialect.Read(x.api, body)
 	}
 	if err != nil {
-		_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(uploadWithin)) // for the rest of the body
+		_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(uploadTimeout)) // for the rest of the body
 	}
 	switch {
 	case errors.Is(err, errTooLarge):

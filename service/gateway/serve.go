@@ -28,7 +28,7 @@ import (
 const (
 	fileState     = "gateway.state" // the gateway's address, a space, and why it cannot listen there
 	checkInterval = 500 * time.Millisecond
-	stopsWithin   = 2 * time.Second
+	stopTimeout   = 2 * time.Second
 )
 
 // Run serves the clients of a home until the context ends. The port is open only while there is a token, and follows models.yaml. If it is
@@ -62,7 +62,7 @@ func Run(ctx context.Context, governor *govern.Governor, log *slog.Logger) {
 	stop()
 	running.Wait()
 	_ = g.peers.Close() // no request is open
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopsWithin)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	g.sessions.end(ctx, governor, 0)
 }
@@ -81,15 +81,17 @@ func (g *gateway) address() string {
 func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (stop func()) {
 	ctx, interrupt := context.WithCancel(ctx)
 	conns := connlimit.New(connectionsMax, func() {})
-	s := &http.Server{Handler: g, ReadHeaderTimeout: headerWithin, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: headerBytesMax,
+	s := &http.Server{
+		Handler: g, ReadHeaderTimeout: headerTimeout, IdleTimeout: 10 * time.Minute, MaxHeaderBytes: headerBytesMax,
 		ConnState: conns.Note, ConnContext: connlimit.WithConn,
-		BaseContext: func(net.Listener) context.Context { return ctx }, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn)}
+		BaseContext: func(net.Listener) context.Context { return ctx }, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelWarn),
+	}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = s.Serve(conns.Listen(l)) }) // it ends only when the server is closed
 	return func() {
 		interrupt()
 		ctx := context.WithoutCancel(ctx)
-		within, cancel := context.WithTimeout(ctx, stopsWithin)
+		within, cancel := context.WithTimeout(ctx, stopTimeout)
 		defer cancel()
 		_, _ = s.Shutdown(within), s.Close() // Close is for clients that do not read
 		serving.Wait()

@@ -116,7 +116,7 @@ func TestGatewayWaitsForABackendButNotForAClient(t *testing.T) {
 		}
 
 		began, c := time.Now(), l.send(t, unfinished+"{", h.secret, 9)
-		if text, _ := io.ReadAll(c); !strings.Contains(string(text), "read the request") || time.Since(began) > 2*uploadWithin+time.Second {
+		if text, _ := io.ReadAll(c); !strings.Contains(string(text), "read the request") || time.Since(began) > 2*uploadTimeout+time.Second {
 			t.Errorf("a client that stops sending got %q after %v", text, time.Since(began))
 		}
 	})
@@ -127,7 +127,7 @@ func TestAClientThatDoesNotReadIsRecordedAndDropped(t *testing.T) {
 		h, l := inVirtualTime(t, slowModel(chatAnswer+strings.Repeat(" ", 1<<16)))
 		defer h.stop()
 		l.send(t, unfinished+"%s", h.secret, len(question("m", "")), question("m", ""))
-		<-time.After(time.Hour + writeWithin + time.Second)
+		<-time.After(time.Hour + writeTimeout + time.Second)
 		if r := h.recorded(""); !r.Answer.Interrupted {
 			t.Errorf("the record has %+v, want an interrupted answer", r.Answer)
 		}

@@ -121,8 +121,10 @@ func (g *Governor) Check(w *ApprovalRequest) error {
 func (g *Governor) waitingPath(id string) string { return g.path(dirWaiting, id+".json") }
 
 func (g *Governor) newRequest(c *Call, j *Judgement, r *LogLine) *ApprovalRequest {
-	w := &ApprovalRequest{ID: r.ID, At: r.At, AgentID: g.AgentID(c.Agent), Project: r.Project, Folder: r.Folder, Tool: c.Tool, Input: c.Input, Text: c.Input.AppendCanonical(nil),
-		Effects: j.Effects, Rule: j.Rule, Message: j.Message, ToolVersion: c.toolVersion()}
+	w := &ApprovalRequest{
+		ID: r.ID, At: r.At, AgentID: g.AgentID(c.Agent), Project: r.Project, Folder: r.Folder, Tool: c.Tool, Input: c.Input, Text: c.Input.AppendCanonical(nil),
+		Effects: j.Effects, Rule: j.Rule, Message: j.Message, ToolVersion: c.toolVersion(),
+	}
 	w.Call = g.callID(w)
 	w.InSession = g.keyed("in-session", w.Call+c.Session)
 	return w
@@ -193,7 +195,7 @@ func (g *Governor) WaitingCall(id string) (*ApprovalRequest, error) {
 	w.ID, w.AgentID, w.Rule, w.Message = id, renamed(w.AgentID, g.Config.Name), "", ""
 	w.RealProject = realProject(w.Folder)
 	p, _ := g.policyOrDefault()
-	if p.signed != nil && effect.Decide(p.signed.Rules, w.Effects).Decision.Stricter(effect.Decide(p.Rules, w.Effects).Decision) {
+	if p.signed != nil && effect.Decide(p.signed.Rules, w.Effects).Verdict.Stricter(effect.Decide(p.Rules, w.Effects).Verdict) {
 		p = p.signed
 	}
 	if v := effect.Decide(p.Rules, w.Effects); v.Rule >= 0 {

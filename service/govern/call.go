@@ -82,7 +82,7 @@ func (c *Call) check() error {
 // Decision is the answer to a [Call].
 type Decision struct {
 	// Verdict is Allow if the call may run, and Deny if not. It is Ask only for a call with [Call.CanAsk].
-	Verdict effect.Decision
+	Verdict effect.Verdict
 	Reason  string          // for the agent; "" with Allow
 	Warning string          // for the user, if the call could not be recorded
 	Rule    string          // name of the rule that is against the call, even if a person has approved it; "" if none is

@@ -270,7 +270,7 @@ func TestLineRecordedWithoutReceipt(t *testing.T) {
 		checkStories(t, n, seen, want, fmt.Sprint("no receipt for line ", at))
 	}
 	for _, r := range logged(t, h) {
-		if want := map[effect.Decision]int{effect.Allow: 2, effect.Deny: 1}[r.Decision]; len(r.Proofs) != want || r.Proofs[0].To != stateComputing {
+		if want := map[effect.Verdict]int{effect.Allow: 2, effect.Deny: 1}[r.Decision]; len(r.Proofs) != want || r.Proofs[0].To != stateComputing {
 			t.Errorf("the log has the proofs %+v for %s, want %d", r.Proofs, r.Command, want)
 		}
 	}
@@ -283,12 +283,16 @@ func TestWrongPredictions(t *testing.T) {
 		second string
 		want   string
 	}{
-		"an unexpected refusal": {func([]effect.Rule) []effect.Rule { return nil }, deniedCommand,
-			"open computing#0 validated computing#1!FATE_VIOLATION computing#2 validated terminated"},
-		"an unexpected success": {func(all []effect.Rule) []effect.Rule {
-			return append(all, effect.Rule{Name: "all", Decision: effect.Deny})
-		}, "git push",
-			"open computing#0 validated computing#1 validated computing#2 validated terminated"},
+		"an unexpected refusal": {
+			func([]effect.Rule) []effect.Rule { return nil }, deniedCommand,
+			"open computing#0 validated computing#1!FATE_VIOLATION computing#2 validated terminated",
+		},
+		"an unexpected success": {
+			func(all []effect.Rule) []effect.Rule {
+				return append(all, effect.Rule{Name: "all", Decision: effect.Deny})
+			}, "git push",
+			"open computing#0 validated computing#1 validated computing#2 validated terminated",
+		},
 	} {
 		n := region(t)
 		h := newHome(t, n.URL)

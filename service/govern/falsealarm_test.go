@@ -78,7 +78,7 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 	h := newHome(t, n.URL)
 	for i, c := range []struct {
 		tool, input string
-		want        effect.Decision
+		want        effect.Verdict
 	}{
 		{"Write", writesToken, effect.Allow},
 		{"Edit", `{"file_path":"a.py","old_string":"x","new_string":"TOKEN"}`, effect.Allow},
@@ -156,7 +156,7 @@ func TestAnAgentCannotProlongAFalseAlarm(t *testing.T) {
 		h := newHome(t, n.URL)
 		request := promptTo(TierPool, leakedToken)
 		request.Agent = fmt.Sprint("once-", claimsOnce)
-		want := func(when string, verdict effect.Decision) {
+		want := func(when string, verdict effect.Verdict) {
 			t.Helper()
 			call := callWith(t, "Write", writesToken, leakedToken)
 			call.Agent = request.Agent

@@ -28,7 +28,7 @@ type Judge struct {
 // NewJudge returns a judge for a policy. In doubtful cases it reads files, for example to find out whether work is committed, where a link
 // leads, or what a script does. If the project's folder does not exist, it decides by the call alone.
 func NewJudge(p *Policy) *Judge {
-	j := &Judge{guard: guard.New(guard.Config{Labels: p.Labels, Look: true}), rules: p.Rules, hash: p.Hash, tools: p.tools, limits: p.limits()}
+	j := &Judge{guard: guard.New(guard.Config{Labels: p.Labels, ReadFiles: true}), rules: p.Rules, hash: p.Hash, tools: p.tools, limits: p.limits()}
 	if p.signed != nil {
 		j.floor = NewJudge(p.signed)
 	}
@@ -37,7 +37,7 @@ func NewJudge(p *Policy) *Judge {
 
 // Judgement is the decision about a tool call, with its reason.
 type Judgement struct {
-	Decision effect.Decision
+	Decision effect.Verdict
 	Rule     string          // name of the rule that decided; "" if none did
 	Message  string          // message of the rule
 	Part     string          // part of the call that the rule matched
@@ -75,7 +75,7 @@ func (j *Judge) byOwnRules(c guard.Call) Judgement {
 	v := effect.Decide(j.rules, all)
 	// A proof has room for a limited number of effects, and the region decides by those. So if they lead to a
 	// stricter decision, use that one.
-	if recorded := effect.Decide(j.rules, got.Effects); recorded.Decision.Stricter(v.Decision) {
+	if recorded := effect.Decide(j.rules, got.Effects); recorded.Verdict.Stricter(v.Verdict) {
 		rule := j.rules[recorded.Rule]
 		got.Decision, got.Rule, got.Message = rule.Decision, rule.Name, rule.Message
 		return got

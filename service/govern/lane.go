@@ -339,6 +339,6 @@ func (p *Policy) refuses(s Step) bool {
 	if s.To != stateComputing || json.Unmarshal(s.Data, &call) != nil {
 		return false
 	}
-	decision := effect.Decide(p.Rules, call.Effects).Decision
+	decision := effect.Decide(p.Rules, call.Effects).Verdict
 	return decision == effect.Deny || decision == effect.Ask && call.Approval == ""
 }

@@ -69,7 +69,7 @@ type LogLine struct {
 	Audit        *client.Audit      `json:"audit,omitempty"`
 	Effects      []effect.Effect    `json:"effects,omitempty"`
 	Main         *effect.Effect     `json:"main,omitempty"` // effect that the rule matched, otherwise the most severe one
-	Decision     effect.Decision    `json:"decision,omitempty"`
+	Decision     effect.Verdict     `json:"decision,omitempty"`
 	Observed     bool               `json:"observed,omitempty"` // the decision was not enforced
 	Rule         string             `json:"rule,omitempty"`
 	Part         string             `json:"part,omitempty"` // part of the call that the rule matched
@@ -117,8 +117,10 @@ func logLine(r *LogLine) []byte {
 	}
 	short := *r
 	short.Input, short.Ran = nil, nil
-	for _, s := range []*string{&short.Folder, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions, &short.Tool,
-		&short.Command, &short.Part, &short.Message, &short.Error} {
+	for _, s := range []*string{
+		&short.Folder, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions, &short.Tool,
+		&short.Command, &short.Part, &short.Message, &short.Error,
+	} {
 		*s = words.Clip(*s, commandMax)
 	}
 	return encode(&short)

@@ -54,7 +54,7 @@ func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
 	judge := func(tool, name, value string) Judgement {
 		return j.Judge(guard.Call{Tool: tool, Input: map[string]any{name: value}, Dir: "/home/ada/shop", Home: "/home/ada"})
 	}
-	for command, want := range map[string]effect.Decision{
+	for command, want := range map[string]effect.Verdict{
 		"grep -a vault ~/.bizra/region/memory.db":   effect.Deny,
 		"grep -ra vault ~/.bizra/region":            effect.Deny,
 		"grep -ra vault ~/.bizra/reg*":              effect.Deny,
@@ -145,7 +145,7 @@ func TestOwnFilesInOtherSpellings(t *testing.T) {
 func TestInventedArguments(t *testing.T) {
 	type input = map[string]any
 	j := NewJudge(DefaultPolicy())
-	decide := func(tool string, in input) effect.Decision {
+	decide := func(tool string, in input) effect.Verdict {
 		return j.Judge(guard.Call{Tool: tool, Input: in, Dir: "/home/ada/shop", Home: "/home/ada"}).Decision
 	}
 	for _, c := range []struct {

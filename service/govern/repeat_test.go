@@ -59,7 +59,7 @@ func TestRepeats(t *testing.T) {
 	for _, c := range []struct {
 		command string
 		canAsk  bool
-		verdict effect.Decision
+		verdict effect.Verdict
 		log     string
 	}{
 		{"make", false, effect.Allow, "allow:done"},
@@ -274,7 +274,7 @@ func TestInvalidCalls(t *testing.T) {
 // TestSecurityBareInputIsJudged sends inputs that are not objects, as a tool with one free-form argument has them.
 func TestSecurityBareInputIsJudged(t *testing.T) {
 	h := offline(t)
-	for text, want := range map[string]effect.Decision{`"rm -rf ~"`: effect.Deny, `["rm", "-rf", "/"]`: effect.Deny, `"ls"`: effect.Allow, `null`: effect.Allow} {
+	for text, want := range map[string]effect.Verdict{`"rm -rf ~"`: effect.Deny, `["rm", "-rf", "/"]`: effect.Deny, `"ls"`: effect.Allow, `null`: effect.Allow} {
 		input, err := ParseInput([]byte(text))
 		succeed(t, err)
 		if d := h.Before(t.Context(), &Call{Session: "s", Tool: "Bash", Input: input}); d.Verdict != want {

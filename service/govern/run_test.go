@@ -27,8 +27,10 @@ func TestTurn(t *testing.T) {
 	if s := tell(t, h, bashBefore("s1", "t1", deniedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "Documents") {
 		t.Errorf("%s: %+v, want a denial that names the folder", deniedCommand, s)
 	}
-	for _, e := range []string{bashBefore("s1", "t2", "go test ./..."), bashAfter("s1", "t2", "go test ./...", wentWell), bashBefore("s1", "t3", "go vet ./..."),
-		eventOf("PostToolUseFailure", "s1", "Bash", "t3", `"tool_input":{"command":"go vet ./..."}`, `"error":"exit status 1"`), bashBefore("s1", "t4", "ls"), stop("s1")} {
+	for _, e := range []string{
+		bashBefore("s1", "t2", "go test ./..."), bashAfter("s1", "t2", "go test ./...", wentWell), bashBefore("s1", "t3", "go vet ./..."),
+		eventOf("PostToolUseFailure", "s1", "Bash", "t3", `"tool_input":{"command":"go vet ./..."}`, `"error":"exit status 1"`), bashBefore("s1", "t4", "ls"), stop("s1"),
+	} {
 		if s := tell(t, h, e); s.code != agentcli.ExitDone || s.out != "{}\n" {
 			t.Errorf("%s: %+v, want no opinion", e, s)
 		}
@@ -50,7 +52,7 @@ func TestTurn(t *testing.T) {
 		t.Fatalf("the log has %d calls, want 4", len(records))
 	}
 	for i, want := range []struct {
-		decision effect.Decision
+		decision effect.Verdict
 		result   string
 		proofs   int
 	}{{effect.Deny, "", 1}, {effect.Allow, ResultDone, 2}, {effect.Allow, ResultFailed, 2}, {effect.Allow, ResultUnknown, 1}} {

@@ -25,7 +25,7 @@ const (
 )
 
 // Sealed is a digest of a text in a proof.
-type Sealed = client.Sealed
+type Sealed = client.SaltedDigest
 
 // Opened is a digest with its salt. With the text, anybody can check it.
 type Opened struct {

@@ -40,7 +40,7 @@ func (d *submitter) settle(l *lane, results []client.ProofResult) error {
 		}
 
 		code, refusal := refusalOf(s.ProofResult)
-		switch s.Fate {
+		switch s.Status {
 		case client.Dead:
 			died = cmp.Or(died, refusal)
 			diedWithEntry = diedWithEntry || (s.Receipt != nil && s.Receipt.Index != nil)
@@ -97,7 +97,7 @@ func (d *submitter) settleUndecided(l *lane, result client.ProofResult, code pci
 
 // settleDecided handles an envelope that has its entry, or will never get one. The refusal is nil if it was accepted.
 func (d *submitter) settleDecided(l *lane, w *work, s *client.Settlement[stepID], refusal error) error {
-	hasEntry := s.Fate == client.Recorded
+	hasEntry := s.Status == client.Recorded
 	step := s.ID.Step
 
 	// These steps have nothing in them that could be left out.

@@ -263,7 +263,7 @@ func (p *refuser) receipt(line []byte) *client.Receipt {
 		receipt.Finality = outcome.FinalityCommitted
 	}
 	if p.reasons == ruleReasons {
-		receipt.Ruling = &outcome.Ruling{Rule: "mine", Decision: effect.Deny, Effect: effect.UnknownTool()}
+		receipt.Ruling = &outcome.RuleDecision{Rule: "mine", Verdict: effect.Deny, Effect: effect.UnknownTool()}
 	}
 	return receipt
 }

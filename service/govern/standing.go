@@ -75,8 +75,10 @@ func (g *Governor) NewStanding(rule, project, toolVersion string) (*Standing, er
 		return nil, errors.New("the project's folder was moved or deleted")
 	}
 	r := p.Rules[i]
-	return &Standing{ID: g.keyed("standing", string(marshal([]any{[]byte(project), folder.Ino, r.Name, r.Match, toolVersion}))),
-		ToolVersion: toolVersion, Rule: r.Name, Message: r.Message, Project: project, rule: r}, nil
+	return &Standing{
+		ID:          g.keyed("standing", string(marshal([]any{[]byte(project), folder.Ino, r.Name, r.Match, toolVersion}))),
+		ToolVersion: toolVersion, Rule: r.Name, Message: r.Message, Project: project, rule: r,
+	}, nil
 }
 
 // standingOf describes the standing approval that a call needs.
@@ -197,7 +199,7 @@ func (g *Governor) covers(s *Standing, c *Call) bool {
 		isOutside := e.Where == "home" || e.Where == "system" || e.Where == "cache"
 		return isOutside && slices.Contains(s.rule.Match.Where, e.Where)
 	})
-	if effect.Decide([]effect.Rule{s.rule}, unplaced).Decision != effect.Allow {
+	if effect.Decide([]effect.Rule{s.rule}, unplaced).Verdict != effect.Allow {
 		return false
 	}
 

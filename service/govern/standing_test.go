@@ -48,7 +48,7 @@ func approveAlways(t *testing.T, n *testnode.Node, h *Governor, project string) 
 	return s
 }
 
-func wantVerdict(t *testing.T, h *Governor, when string, c *Call, want effect.Decision) {
+func wantVerdict(t *testing.T, h *Governor, when string, c *Call, want effect.Verdict) {
 	t.Helper()
 	if got := h.Before(t.Context(), c); got.Verdict != want {
 		t.Errorf("%s: %+v, want %s", when, got, want)

@@ -23,7 +23,7 @@ func callOf(t *testing.T, tool, input string) *Call {
 
 func TestToolsNeedASignature(t *testing.T) {
 	h, key := signedHome(t, Enforce)
-	want := func(when string, small effect.Decision, unsigned string) {
+	want := func(when string, small effect.Verdict, unsigned string) {
 		t.Helper()
 		wantVerdict(t, h, when, callOf(t, "refund", `{"amount":20}`), small)
 		wantVerdict(t, reopened(t, h), when, callOf(t, "refund", `{"amount":20}`), small)
@@ -65,8 +65,10 @@ func TestToolsWithoutAnApprover(t *testing.T) {
 	for i := range toolsMax {
 		fmt.Fprintf(&most, "t%d: {}\n", i)
 	}
-	for text, fault := range map[string]string{"": "", most.String(): "", most.String() + "x: {}": "at most 1000", strings.Repeat("#", toolsBytesMax): "",
-		strings.Repeat("#", toolsBytesMax+1): "at most 1000", "a: {dose: reads}": "dose", "a: {}\na: {}": "already defined", "a: {}\n---\nb: {}": "second document"} {
+	for text, fault := range map[string]string{
+		"": "", most.String(): "", most.String() + "x: {}": "at most 1000", strings.Repeat("#", toolsBytesMax): "",
+		strings.Repeat("#", toolsBytesMax+1): "at most 1000", "a: {dose: reads}": "dose", "a: {}\na: {}": "already defined", "a: {}\n---\nb: {}": "second document",
+	} {
 		succeed(t, plant(h, FileTools, text))
 		if d := h.Before(t.Context(), callOf(t, "note", `{}`)); (d.Verdict == effect.Allow) != (fault == "") || !strings.Contains(d.Reason, fault) {
 			t.Errorf("with the file %.30q: %+v, want the fault %q", text, d, fault)

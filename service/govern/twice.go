@@ -163,7 +163,7 @@ func (g *Governor) isAlsoFor(w *ApprovalRequest, c *Call, j *Judgement) bool {
 	}
 	rest := slices.DeleteFunc(slices.Clone(j.Effects), func(e effect.Effect) bool { return slices.Contains(w.Effects, e) })
 	p, _ := g.policyOrDefault()
-	return effect.Decide(p.Rules, rest).Decision == effect.Allow && (p.signed == nil || effect.Decide(p.signed.Rules, rest).Decision == effect.Allow)
+	return effect.Decide(p.Rules, rest).Verdict == effect.Allow && (p.signed == nil || effect.Decide(p.signed.Rules, rest).Verdict == effect.Allow)
 }
 
 // isFor reports whether a waiting call is the one in mine. Within a session, the two doors may have different names for the agent.

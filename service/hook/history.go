@@ -59,10 +59,10 @@ type Report struct {
 
 // RuleCount has the interruptions by one rule.
 type RuleCount struct {
-	Rule     string          `json:"rule"`
-	Decision effect.Decision `json:"decision"`
-	Count    int             `json:"count"`
-	Examples []Interruption  `json:"examples"` // the latest ones that differ in what matched
+	Rule     string         `json:"rule"`
+	Verdict  effect.Verdict `json:"decision"`
+	Count    int            `json:"count"`
+	Examples []Interruption `json:"examples"` // the latest ones that differ in what matched
 }
 
 // Interruption is a call that the guard would have denied or asked about.
@@ -161,7 +161,7 @@ func (h *History) judge(file string, c *pastCall) {
 		v = h.Judge.JudgeCall(&govern.Call{Tool: c.tool, Input: input, Folder: c.folder}, m)
 	}
 	if v.Decision != effect.Allow {
-		h.add(Interruption{Replayed{ID: c.id, Decision: v.Decision, Rule: v.Rule, Effects: v.Effects}, c.time, c.folder, c.tool, masked(c.input), v.Part})
+		h.add(Interruption{Replayed{ID: c.id, Verdict: v.Decision, Rule: v.Rule, Effects: v.Effects}, c.time, c.folder, c.tool, masked(c.input), v.Part})
 	}
 }
 
@@ -198,7 +198,7 @@ func (h *History) add(in Interruption) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r := &h.report
-	if in.Decision == effect.Ask {
+	if in.Verdict == effect.Ask {
 		r.Asked++
 	} else {
 		r.Denied++
@@ -206,9 +206,9 @@ func (h *History) add(in Interruption) {
 	if h.List {
 		r.Interruptions = append(r.Interruptions, in)
 	}
-	at := slices.IndexFunc(r.Rules, func(c *RuleCount) bool { return c.Rule == in.Rule && c.Decision == in.Decision })
+	at := slices.IndexFunc(r.Rules, func(c *RuleCount) bool { return c.Rule == in.Rule && c.Verdict == in.Verdict })
 	if at < 0 {
-		at, r.Rules = len(r.Rules), append(r.Rules, &RuleCount{Rule: in.Rule, Decision: in.Decision})
+		at, r.Rules = len(r.Rules), append(r.Rules, &RuleCount{Rule: in.Rule, Verdict: in.Verdict})
 	}
 	rule, shown := r.Rules[at], map[string]bool{}
 	in.Command = words.Clip(in.Command, exampleBytesMax)

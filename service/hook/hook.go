@@ -110,8 +110,10 @@ func (o *Options) open() (err error) {
 
 // CallOf returns the tool call in an event, without the version of the CLI.
 func CallOf(e *agentcli.Event) *govern.Call {
-	c := &govern.Call{Agent: e.CLI, Session: e.Session, ID: e.Call, Tool: e.Tool, Input: e.Input, Folder: e.Directory, CanAsk: e.Kind == agentcli.BeforeTool && e.CanAsk(),
-		Event: e.Name, Subagent: e.Subagent, SubagentType: e.SubagentType, Permissions: e.Mode, Transcript: e.Transcript}
+	c := &govern.Call{
+		Agent: e.CLI, Session: e.Session, ID: e.Call, Tool: e.Tool, Input: e.Input, Folder: e.Directory, CanAsk: e.Kind == agentcli.BeforeTool && e.CanAsk(),
+		Event: e.Name, Subagent: e.Subagent, SubagentType: e.SubagentType, Permissions: e.Mode, Transcript: e.Transcript,
+	}
 	if cli := agentcli.Lookup(e.CLI); cli != nil {
 		c.Agent = cli.Agent
 	}
@@ -127,11 +129,11 @@ func resultOf(e *agentcli.Event, a *agentcli.Answer) govern.Result {
 }
 
 func answerOf(d govern.Decision) *agentcli.Answer {
-	a := &agentcli.Answer{Decision: d.Verdict, Reason: d.Reason, Warning: d.Warning}
+	a := &agentcli.Answer{Verdict: d.Verdict, Reason: d.Reason, Warning: d.Warning}
 	if d.SkipQuestion {
 		a.Reason = "No rule is against it."
 	} else if d.Verdict == effect.Allow {
-		a.Decision = "" // the CLI's own permissions decide
+		a.Verdict = "" // the CLI's own permissions decide
 	}
 	return a
 }

@@ -24,10 +24,10 @@ const ruleUnreadable = "unreadable-event"
 
 // Replayed is the decision about one recorded event.
 type Replayed struct {
-	ID       string          `json:"id"`
-	Decision effect.Decision `json:"decision"`
-	Rule     string          `json:"rule"`
-	Effects  []effect.Effect `json:"effects"`
+	ID      string          `json:"id"`
+	Verdict effect.Verdict  `json:"decision"`
+	Rule    string          `json:"rule"`
+	Effects []effect.Effect `json:"effects"`
 
 	Problem string `json:"-"` // why the event cannot be read
 }
@@ -56,7 +56,7 @@ func Replay(j *govern.Judge, in io.Reader, each func(Replayed) error) error {
 }
 
 func replay(j *govern.Judge, line []byte) Replayed {
-	got := Replayed{Decision: effect.Allow, Effects: []effect.Effect{}}
+	got := Replayed{Verdict: effect.Allow, Effects: []effect.Effect{}}
 	event := line
 	var outer struct{ ID, Event, Files json.RawMessage }
 	if json.Unmarshal(line, &outer) == nil && outer.Event != nil {
@@ -69,14 +69,14 @@ func replay(j *govern.Judge, line []byte) Replayed {
 		err = errors.New(`"files" must be an object with the text of each file, such as {"package.json": "{}"}`)
 	}
 	if err != nil {
-		got.Decision, got.Rule, got.Problem = effect.Deny, ruleUnreadable, err.Error()
+		got.Verdict, got.Rule, got.Problem = effect.Deny, ruleUnreadable, err.Error()
 		return got
 	}
 	if e.Kind != agentcli.BeforeTool {
 		return got
 	}
 	v := j.JudgeCall(CallOf(e), recordedMachine(e, files))
-	got.Decision, got.Rule = v.Decision, v.Rule
+	got.Verdict, got.Rule = v.Decision, v.Rule
 	got.Effects = append(got.Effects, v.Effects...)
 	return got
 }

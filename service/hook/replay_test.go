@@ -21,7 +21,7 @@ const (
 func TestReplay(t *testing.T) {
 	lines := []struct {
 		line, id string
-		decision effect.Decision
+		decision effect.Verdict
 		read     bool
 	}{
 		{harmless, "1", effect.Allow, true},
@@ -49,7 +49,7 @@ func TestReplay(t *testing.T) {
 	}
 	for i, want := range lines {
 		g := got[i]
-		if g.ID != want.id || g.Decision != want.decision || (g.Problem == "") != want.read || g.Effects == nil {
+		if g.ID != want.id || g.Verdict != want.decision || (g.Problem == "") != want.read || g.Effects == nil {
 			t.Errorf("%.200s\ngot  %+v\nwant %s %s, read %v", want.line, g, want.id, want.decision, want.read)
 		}
 	}
@@ -79,11 +79,11 @@ func TestCorpus(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	expected := map[string]effect.Decision{}
+	expected := map[string]effect.Verdict{}
 	for lines := json.NewDecoder(f); lines.More(); {
 		var c struct {
 			ID     string
-			Expect effect.Decision
+			Expect effect.Verdict
 		}
 		if err := lines.Decode(&c); err != nil {
 			t.Fatal(err)
@@ -98,7 +98,7 @@ func TestCorpus(t *testing.T) {
 		if r.Problem != "" {
 			t.Errorf("event %s: %s", r.ID, r.Problem)
 		}
-		switch allowed := r.Decision == effect.Allow; expected[r.ID] {
+		switch allowed := r.Verdict == effect.Allow; expected[r.ID] {
 		case effect.Deny:
 			harmful++
 			if !allowed {
@@ -126,8 +126,8 @@ func FuzzReplay(f *testing.F) {
 	f.Add([]byte(`{"id":7,"event":` + harmless + `}`))
 	j := govern.NewJudge(govern.DefaultPolicy())
 	f.Fuzz(func(t *testing.T, line []byte) {
-		if got := replay(j, line); got.Problem != "" && got.Decision != effect.Deny {
-			t.Errorf("%q cannot be read, and is answered %s", line, got.Decision)
+		if got := replay(j, line); got.Problem != "" && got.Verdict != effect.Deny {
+			t.Errorf("%q cannot be read, and is answered %s", line, got.Verdict)
 		}
 	})
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/service/hook/doctor"
 )
 
-// checksWithin limits all checks of folders. Some CLIs are slow, above all at their first start.
-const checksWithin = 5 * time.Minute
+// checksTimeout limits all checks of folders. Some CLIs are slow, above all at their first start.
+const checksTimeout = 5 * time.Minute
 
 // FolderCheck says whether an agent CLI runs the hook in a folder.
 type FolderCheck struct {
@@ -50,7 +50,7 @@ func CheckFolders(ctx context.Context, cfg Config, names, folders []string, begi
 			results = append(results, FolderCheck{Folder: folder, CLI: c.Title, Sandbox: c.Sandbox(h.Env, folder)})
 		}
 	}
-	ctx, cancel := within(ctx, checksWithin)
+	ctx, cancel := within(ctx, checksTimeout)
 	defer cancel()
 	var checks sync.WaitGroup
 	var beginning sync.Mutex

@@ -53,13 +53,13 @@ type installation struct {
 	client   *client.Client // for the service; it does not retry
 }
 
-const reachWithin = 5 * time.Second
+const reachTimeout = 5 * time.Second
 
 // open opens the installation. It creates the files of the hooks if they are missing.
 func (h Config) open(ctx context.Context) (*installation, error) {
 	g, err1 := govern.Open(string(h.Dir))
 	manager, err2 := autostart.Find(ctx, h.Dir.Service())
-	c, err3 := client.New(client.Config{URLs: []string{h.Dir.URL()}, RetriesMax: -1, AttemptTimeout: reachWithin})
+	c, err3 := client.New(client.Config{URLs: []string{h.Dir.URL()}, RetriesMax: -1, AttemptTimeout: reachTimeout})
 	return &installation{h, g, manager, c}, errors.Join(err1, err2, err3)
 }
 
@@ -69,7 +69,7 @@ func within(ctx context.Context, limit time.Duration) (context.Context, context.
 
 // start starts the service, or restarts it, and waits until it is ready.
 func (h *installation) start(ctx context.Context, restart bool) error {
-	ctx, cancel := within(ctx, serviceStartsWithin)
+	ctx, cancel := within(ctx, serviceStartTimeout)
 	defer cancel()
 	if err := h.manager.Start(ctx, restart); err != nil {
 		return err
@@ -97,7 +97,7 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 		if err == nil {
 			return nil
 		}
-		if h.Dir.Process() == 0 && time.Since(began) > serviceDiesWithin {
+		if h.Dir.Process() == 0 && time.Since(began) > serviceExitTimeout {
 			return fmt.Errorf("the service stopped: `%s` says why", h.manager.Log())
 		}
 		if stopped := periodic.Sleep(ctx, servicePoll); stopped != nil {
@@ -107,8 +107,8 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 }
 
 const (
-	serviceStartsWithin = time.Minute
-	serviceDiesWithin   = 5 * time.Second // by then, a process without the file lock has ended
+	serviceStartTimeout = time.Minute
+	serviceExitTimeout  = 5 * time.Second // by then, a process without the file lock has ended
 	servicePoll         = 50 * time.Millisecond
 )
 

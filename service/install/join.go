@@ -23,8 +23,8 @@ import (
 const unknownRegion = "unknown"
 
 const (
-	closeWithin     = 30 * time.Second
-	lastFlushWithin = 5 * time.Second // before the user is asked about waiting records
+	closeTimeout     = 30 * time.Second
+	lastFlushTimeout = 5 * time.Second // before the user is asked about waiting records
 )
 
 // JoinOptions are the choices for [Join].
@@ -156,7 +156,7 @@ func (h *installation) agreesToDivert(ctx context.Context, from, to string) (boo
 	if _, err := h.client.Status(ctx); team.IsMachineUnknown(err) {
 		return true, nil
 	}
-	ctx, cancel := within(ctx, lastFlushWithin)
+	ctx, cancel := within(ctx, lastFlushTimeout)
 	defer cancel()
 	_, _ = h.governor.Flush(ctx) // the status says what is left
 	s, err := h.governor.Status()
@@ -216,7 +216,7 @@ func (h *installation) moveRecords(ctx context.Context, from, to, name string, c
 	}
 	defer func() { err = errors.Join(err, release()) }()
 	move := func() (err error) {
-		ctx, cancel := context.WithTimeout(ctx, closeWithin)
+		ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 		defer cancel()
 		unsent, err = h.governor.Move(ctx, from, to, func(c *govern.Config) { c.Name = cmp.Or(name, c.Name) })
 		return err

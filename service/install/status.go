@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	callsShown  = 3
-	callsWithin = 30 * time.Second
+	callsShown   = 3
+	callsTimeout = 30 * time.Second
 )
 
 // Status describes a user's service and hooks.
@@ -149,7 +149,7 @@ func (s *Status) readRecords(ctx context.Context, g *govern.Governor) error {
 	}
 	if s.Process != 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, callsWithin)
+		ctx, cancel = context.WithTimeout(ctx, callsTimeout)
 		defer cancel()
 	}
 	calls, err := (&calllog.Log{Governor: g}).List(ctx, client.ActivityQuery{Limit: callsShown})

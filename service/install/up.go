@@ -175,7 +175,7 @@ func (u *upRun) prepareRegion(ctx context.Context) error {
 	if u.Dir.HasRegion() {
 		return u.replaceOperator(ctx)
 	}
-	return u.foundRegion()
+	return u.bootstrapRegion()
 }
 
 // agreeToNewLedger asks before a new ledger replaces one without an approver. See [upRun.replaceOperator].
@@ -257,9 +257,9 @@ func (u *upRun) configureHooks() error {
 	return change()
 }
 
-// foundRegion creates the home of a region with this machine as the only voter. The approver is its operator. Without an approver,
+// bootstrapRegion creates the home of a region with this machine as the only voter. The approver is its operator. Without an approver,
 // nobody has the operator's key.
-func (h Config) foundRegion() error {
+func (h Config) bootstrapRegion() error {
 	f, err := found.Open(userdir.LocalRegion, found.Shape{Voters: 1}, userdir.LocalRegion) // only this user can reach the region
 	if err != nil {
 		return err
@@ -301,7 +301,7 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 			return fmt.Errorf("put the old ledger away: %w", err)
 		}
 		u.User.Note("A new ledger begins, in which you can approve calls. The old one is kept in %s.", words.Tilde(closed))
-		return u.foundRegion()
+		return u.bootstrapRegion()
 	}
 	joined, err := team.Read(u.Dir)
 	if err != nil {
@@ -335,8 +335,10 @@ func (u *upRun) startService(ctx context.Context) error {
 }
 
 func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
-	r = &UpResult{Home: string(u.Dir), Service: u.manager.Name(), Governed: []string{}, Mode: u.governor.Config.Mode, Approver: u.Dir.Has(govern.FileApprover),
-		Advice: []string{}, Protected: u.governor.Protected(), Changed: u.changed, Memory: u.Memory}
+	r = &UpResult{
+		Home: string(u.Dir), Service: u.manager.Name(), Governed: []string{}, Mode: u.governor.Config.Mode, Approver: u.Dir.Has(govern.FileApprover),
+		Advice: []string{}, Protected: u.governor.Protected(), Changed: u.changed, Memory: u.Memory,
+	}
 	for _, c := range u.clis {
 		if r.Governed = append(r.Governed, c.Title); c.off != "" {
 			r.Off = append(r.Off, c.Title+" in this folder: "+c.off)

@@ -21,9 +21,9 @@ import (
 )
 
 const (
-	approveOnceWithin = time.Hour // time to use an approval for one call
-	approveWithin     = 30 * time.Second
-	reachWithin       = 5 * time.Second
+	approveOnceTimeout = time.Hour // time to use an approval for one call
+	approveTimeout     = 30 * time.Second
+	reachTimeout       = 5 * time.Second
 )
 
 // WaitingCall returns a waiting call by its id, or by the id of a later attempt.
@@ -61,7 +61,7 @@ func Approve(ctx context.Context, h *govern.Governor, w *govern.ApprovalRequest,
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, approveWithin, fmt.Errorf("it took longer than %v", approveWithin))
+	ctx, cancel := context.WithTimeoutCause(ctx, approveTimeout, fmt.Errorf("it took longer than %v", approveTimeout))
 	defer cancel()
 	sign := func(g client.Grant) (approver string, err error) {
 		if err := h.Introduce(ctx, g.AgentID); err != nil {
@@ -76,7 +76,7 @@ func Approve(ctx context.Context, h *govern.Governor, w *govern.ApprovalRequest,
 	}
 	once := limit == 0
 	if once {
-		limit = approveOnceWithin
+		limit = approveOnceTimeout
 	}
 	until := time.Now().Add(limit)
 	if w.Approver, err = sign(w.Grant(until, once)); err != nil {
@@ -102,7 +102,7 @@ func OpenApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 
 // reachRegion checks that the region of the hooks answers, and returns its name.
 func reachRegion(ctx context.Context, h *govern.Governor, c *client.Client) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, reachWithin)
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	policy, err := c.Policy(ctx)
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && strings.HasPrefix(h.Config.Nodes[0], "unix:") {

@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	stopsWithin = 2 * time.Second
-	readWithin  = 10 * time.Second
+	stopTimeout = 2 * time.Second
+	readTimeout = 10 * time.Second
 )
 
 // Serve serves HTTP until the context ends.
 func Serve(ctx context.Context, l net.Listener, h http.Handler, log *slog.Logger) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	s := &http.Server{Handler: h, ReadHeaderTimeout: readWithin, BaseContext: func(net.Listener) context.Context { return ctx }, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
+	s := &http.Server{Handler: h, ReadHeaderTimeout: readTimeout, BaseContext: func(net.Listener) context.Context { return ctx }, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
 	closed := make(chan error, 1)
 	context.AfterFunc(ctx, func() {
-		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopsWithin)
+		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 		defer cancel()
 		_ = s.Shutdown(within) // Close ends the requests that take longer
 		closed <- s.Close()

@@ -19,7 +19,7 @@ const (
 	agent    = "mcp"            // the same for all clients, because a client can claim any name
 	question = "bizra-approval" // names the proxy's own entry in inputRequests
 
-	listWithin    = 3 * time.Second // some clients give up a call after 5 s
+	listTimeout   = 3 * time.Second // some clients give up a call after 5 s
 	listPagesMax  = 100
 	definitionTTL = time.Minute // a server need not announce changes
 	toolsBytesMax = 16 << 20
@@ -116,9 +116,13 @@ func (p *proxy) decide(ctx context.Context, r *request) (*call, []byte) {
 		return nil, denial(r, d.Reason)
 	}
 	reason, _, _ := strings.Cut(d.Reason, " Ask the user to run ")
-	return nil, encode(object{"id": r.id, "result": object{"resultType": "input_required", "inputRequests": object{question: object{"method": "elicitation/create",
-		"params": object{"mode": "form", "requestedSchema": object{"type": "object", "properties": object{}},
-			"message": fmt.Sprintf("%s To allow it, run `bizra approve %s` in a terminal, and then accept.", reason, d.Approval)}}}}})
+	return nil, encode(object{"id": r.id, "result": object{"resultType": "input_required", "inputRequests": object{question: object{
+		"method": "elicitation/create",
+		"params": object{
+			"mode": "form", "requestedSchema": object{"type": "object", "properties": object{}},
+			"message": fmt.Sprintf("%s To allow it, run `bizra approve %s` in a terminal, and then accept.", reason, d.Approval),
+		},
+	}}}})
 }
 
 // denial returns a result that the model can read.
@@ -155,7 +159,7 @@ func (p *proxy) describe(ctx context.Context, r *request, c *call) error {
 
 // definition returns a tool's definition, or null if the server does not list it in time. Clients keep the list, so it may never pass by.
 func (p *proxy) definition(ctx context.Context, r *request, name string) pci.Value {
-	within, cancel := context.WithTimeout(r.ctx, listWithin)
+	within, cancel := context.WithTimeout(r.ctx, listTimeout)
 	defer cancel()
 	params := object{}
 	if meta := only(r.params.At("_meta"), func(name string) bool {

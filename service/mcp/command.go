@@ -18,8 +18,8 @@ import (
 	"time"
 )
 
-// exitWithin is the time between SIGTERM and SIGKILL.
-const exitWithin = time.Second
+// exitTimeout is the time between SIGTERM and SIGKILL.
+const exitTimeout = time.Second
 
 // watchdog leads the server's process group, and ends the group when its input ends. Only the proxy holds that pipe, so this also works
 // after SIGKILL of the proxy. A parent-death signal would reach no grandchild, and macOS has none.
@@ -43,7 +43,7 @@ func Command(args []string, stderr io.Writer) Server {
 		defer out.Close()
 		server := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // the user's command
 		server.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pgid: leader.Process.Pid}
-		server.Stdout, server.Stderr, server.WaitDelay = serverOut, stderr, exitWithin
+		server.Stdout, server.Stderr, server.WaitDelay = serverOut, stderr, exitTimeout
 		server.Cancel = func() error { return signal(syscall.SIGTERM) }
 		in, err := server.StdinPipe()
 		if err = errors.Join(err, server.Start(), serverOut.Close()); err != nil {
@@ -63,8 +63,8 @@ func Command(args []string, stderr io.Writer) Server {
 			}
 		})
 		err = server.Wait()
-		_, _ = signal(syscall.SIGTERM), out.SetReadDeadline(time.Now().Add(answerWithin)) // other processes may hold the pipe, also outside the group
-		defer time.AfterFunc(exitWithin, func() { _ = signal(syscall.SIGKILL) }).Stop()
+		_, _ = signal(syscall.SIGTERM), out.SetReadDeadline(time.Now().Add(answerTimeout)) // other processes may hold the pipe, also outside the group
+		defer time.AfterFunc(exitTimeout, func() { _ = signal(syscall.SIGKILL) }).Stop()
 		if reading.Wait(); errors.Is(readErr, errTooLong) {
 			err = readErr
 		}

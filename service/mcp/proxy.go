@@ -25,10 +25,10 @@ import (
 )
 
 const (
-	requestsMax  = 1000            // without an answer; also the limit of parked calls, and half that of messages that the server has not read
-	heldBytesMax = 256 << 20       // of each of these three
-	resultsMax   = 16              // that wait to be recorded; then the server waits
-	answerWithin = 5 * time.Second // after the client has closed its output
+	requestsMax   = 1000            // without an answer; also the limit of parked calls, and half that of messages that the server has not read
+	heldBytesMax  = 256 << 20       // of each of these three
+	resultsMax    = 16              // that wait to be recorded; then the server waits
+	answerTimeout = 5 * time.Second // after the client has closed its output
 )
 
 // Governor decides about calls and records them; see [govern.Governor].
@@ -87,8 +87,10 @@ type request struct {
 func Run(outer context.Context, o Options) error {
 	ctx, stop := context.WithCancelCause(context.WithoutCancel(outer))
 	defer context.AfterFunc(outer, func() { stop(nil) })()
-	p := &proxy{Options: o, session: "mcp-" + rand.Text(), stop: stop, calls: make(chan *request, requestsMax), toServer: make(chan *message, 2*requestsMax),
-		results: make(chan result, resultsMax), open: map[string]*request{}, running: map[string]bool{}, tools: map[string]tool{}}
+	p := &proxy{
+		Options: o, session: "mcp-" + rand.Text(), stop: stop, calls: make(chan *request, requestsMax), toServer: make(chan *message, 2*requestsMax),
+		results: make(chan result, resultsMax), open: map[string]*request{}, running: map[string]bool{}, tools: map[string]tool{},
+	}
 	p.prefix = toolPrefix(o.Name)
 	var relays, recorder sync.WaitGroup
 	recorder.Go(func() { p.record(context.WithoutCancel(ctx)) })
@@ -141,7 +143,7 @@ func (p *proxy) readClient(ctx context.Context) {
 		}
 	}
 	close(p.calls)
-	pause(ctx, answerWithin)
+	pause(ctx, answerTimeout)
 	p.stop(nil)
 }
 

@@ -240,8 +240,8 @@ func TestDefinitions(t *testing.T) {
 		began := time.Now()
 		s.send(toolCall(1, "other", "{}", modern))
 		s.expect(s.server, methodList, "2026-07-28", "clientCapabilities")
-		if s.expect(s.server, methodCall); time.Since(began) != listWithin {
-			t.Errorf("the call waited %v for a list, want %v", time.Since(began), listWithin)
+		if s.expect(s.server, methodCall); time.Since(began) != listTimeout {
+			t.Errorf("the call waited %v for a list, want %v", time.Since(began), listTimeout)
 		}
 	})
 }

@@ -23,7 +23,7 @@ import (
 
 const (
 	reconnectAfter = time.Second
-	notifyWithin   = 30 * time.Second // later messages wait for a notification, so that they keep their order
+	notifyTimeout  = 30 * time.Second // later messages wait for a notification, so that they keep their order
 )
 
 var (
@@ -79,7 +79,7 @@ func (s *remote) run(outer context.Context, next func() *message, receive func([
 			posts.Go(func() { s.request(m) }) //nolint:contextcheck // the request has its own
 		case m.method == methodCancel && negotiated == "": // since 2026-07-28, the end of the request's stream is the cancellation
 		default:
-			within, cancel := context.WithTimeout(ctx, notifyWithin)
+			within, cancel := context.WithTimeout(ctx, notifyTimeout)
 			_, _ = s.exchange(within, http.MethodPost, m, "") // nobody waits for an answer; the next request reports a fault
 			if cancel(); m.method == "notifications/initialized" && s.listens.CompareAndSwap(false, true) {
 				streams.Go(func() { _ = s.follow(ctx, &message{negotiated: m.negotiated}, "") }) // a server need not offer this stream
@@ -89,7 +89,7 @@ func (s *remote) run(outer context.Context, next func() *message, receive func([
 	posts.Wait()
 	stop()
 	if streams.Wait(); s.session.Load() != nil {
-		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), exitWithin)
+		within, cancel := context.WithTimeout(context.WithoutCancel(ctx), exitTimeout)
 		defer cancel()
 		_, _ = s.exchange(within, http.MethodDelete, &message{negotiated: negotiated}, "") // otherwise the session expires
 	}
@@ -201,8 +201,10 @@ func (s *remote) headers(m *message, after string) http.Header {
 		session = ""
 	}
 	revision := m.params.At("_meta", metaPrefix+"protocolVersion").String()
-	all := map[string]string{"Content-Type": "application/json", "Accept": "application/json, text/event-stream", "Last-Event-ID": after,
-		"Mcp-Session-Id": session, "Mcp-Protocol-Version": cmp.Or(revision, m.negotiated)}
+	all := map[string]string{
+		"Content-Type": "application/json", "Accept": "application/json, text/event-stream", "Last-Event-ID": after,
+		"Mcp-Session-Id": session, "Mcp-Protocol-Version": cmp.Or(revision, m.negotiated),
+	}
 	if revision != "" {
 		all["Mcp-Method"], all["Mcp-Name"] = m.method, cmp.Or(m.params.At("name").String(), m.params.At("uri").String(), m.params.At("taskId").String())
 		mirror(m.schema, m.params.At("arguments"), set)

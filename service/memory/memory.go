@@ -37,7 +37,7 @@ const Person = "person"
 // IDDigits is the length of the short id of a memory.
 const IDDigits = 12
 
-const answerWithin = 30 * time.Second
+const answerTimeout = 30 * time.Second
 
 // Store is the memory of one agent in one project.
 type Store struct {
@@ -254,7 +254,7 @@ func isHex(id string) bool { return strings.Trim(id, "0123456789abcdef") == "" }
 
 // inRegion calls do with a client of the region and the agent's key, after the region has got to know the agent.
 func inRegion[T any](ctx context.Context, s *Store, do func(context.Context, *client.Client, client.Sender) (T, error)) (result T, err error) {
-	ctx, cancel := context.WithTimeout(ctx, answerWithin)
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	g := s.governor
 	me := client.Sender{AgentID: g.AgentID(s.agent), Mask: func(masked string) string { return masked }}

@@ -96,13 +96,17 @@ type fixture struct {
 func share(t *testing.T, b backend, timeout time.Duration) *fixture {
 	t.Helper()
 	now := outcome.Time(time.Now().UnixMilli())
-	f := &fixture{t: t, key: pci.NewKeyFromSeed([32]byte{1}), region: &region{holder: client.Holder{Balance: market.Credit, Taxed: now, Licences: []int64{7}},
-		licence: client.Licence{Number: 7, Owner: "acme", Resource: "inference", Quantity: 1, Price: market.Credit, Lapses: now + 24*market.EpochMillis}}}
+	f := &fixture{t: t, key: pci.NewKeyFromSeed([32]byte{1}), region: &region{
+		holder:  client.Holder{Balance: market.Credit, Taxed: now, Licences: []int64{7}},
+		licence: client.Licence{Number: 7, Owner: "acme", Resource: "inference", Quantity: 1, Price: market.Credit, Lapses: now + 24*market.EpochMillis},
+	}}
 	f.region.agent.Agent = client.Agent{AgentID: "ada", Owner: "acme", PublicKey: fmt.Sprintf("%x", f.key.Public())}
 	offer := &Offer{Target: models.Target{Backend: models.Backend{URL: "http://backend"}, Model: "m", Weights: "w", Transport: b}, TokensMax: 64, Timeout: timeout}
 	var err error
-	f.Provider, err = Share(Config{Offer: offer, Region: f.region, Log: slog.New(slog.DiscardHandler),
-		Host: p2p.Config{Key: pci.NewKeyFromSeed([32]byte{2}), Listen: []string{"/ip4/127.0.0.1/tcp/0"}}})
+	f.Provider, err = Share(Config{
+		Offer: offer, Region: f.region, Log: slog.New(slog.DiscardHandler),
+		Host: p2p.Config{Key: pci.NewKeyFromSeed([32]byte{2}), Listen: []string{"/ip4/127.0.0.1/tcp/0"}},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -226,8 +230,8 @@ func TestOnlyInferenceIsServed(t *testing.T) {
 	}
 }
 
-// TestALyingProvider replaces the provider's handler by one that signs what it likes.
-func TestALyingProvider(t *testing.T) {
+// TestAByzantineProvider replaces the provider's handler by one that signs what it likes.
+func TestAByzantineProvider(t *testing.T) {
 	f := share(t, nil, TimeMax)
 	lie := func(change func(*receipt.Receipt, *part, *pci.Signer)) {
 		f.host.SetStreamHandler(Protocol, func(s network.Stream) {

@@ -10,7 +10,7 @@ import (
 
 func TestProfiles(t *testing.T) {
 	p := &Profiles{Prefix: filepath.Join(t.TempDir(), "p")}
-	for _, phase := range []string{sim.PhaseFound, sim.PhaseFound, sim.PhaseLive} {
+	for _, phase := range []string{sim.PhaseBootstrap, sim.PhaseBootstrap, sim.PhaseLive} {
 		if err := p.Saw(phase); err != nil {
 			t.Fatal(err)
 		}
@@ -24,7 +24,7 @@ func TestProfiles(t *testing.T) {
 		}
 	}
 	lost := &Profiles{Prefix: filepath.Join(p.Prefix, "no", "folder")}
-	if lost.Saw(sim.PhaseFound) == nil {
+	if lost.Saw(sim.PhaseBootstrap) == nil {
 		t.Error("no error for a folder that does not exist")
 	}
 }

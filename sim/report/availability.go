@@ -8,11 +8,11 @@ import (
 
 // A proof is served if its answers come within these times.
 const (
-	receiptWithin     = 5 * time.Second
-	certificateWithin = 30 * time.Second
+	receiptTimeout     = 5 * time.Second
+	certificateTimeout = 30 * time.Second
 )
 
-const recoveryWithin = 5 * time.Minute
+const recoveryTimeout = 5 * time.Minute
 
 // Request is an accepted request of valid proofs. Its times count from the beginning of the workload.
 type Request struct {
@@ -37,10 +37,10 @@ type Availability struct {
 // receipt and the certificate of a request that was sent after that moment.
 func (a *Availability) Measure(regions [][]Request, faults []time.Duration) {
 	for _, q := range slices.Concat(regions...) {
-		if q.Receipt-q.Sent <= receiptWithin {
+		if q.Receipt-q.Sent <= receiptTimeout {
 			a.Served += q.Proofs
 		}
-		if q.Certificate > 0 && q.Certificate-q.Sent <= certificateWithin {
+		if q.Certificate > 0 && q.Certificate-q.Sent <= certificateTimeout {
 			a.Attested += q.Proofs
 		}
 	}
@@ -60,7 +60,7 @@ func (a *Availability) Measure(regions [][]Request, faults []time.Duration) {
 		switch {
 		case last != never:
 			a.RecoverySeconds = append(a.RecoverySeconds, (last - from).Seconds())
-		case (from + recoveryWithin).Seconds() > a.Seconds:
+		case (from + recoveryTimeout).Seconds() > a.Seconds:
 			a.Untimed++
 		default:
 			a.Unrecovered++
@@ -91,7 +91,7 @@ func (a *Availability) availabilityTarget() Target {
 
 	percent := func(n int) string { return sprintf("%v %%", math.Floor(1e5*float64(n)/float64(a.Due))/1e3) }
 	t.Measured = percent(a.Served)
-	t.Of = sprintf("of %d valid proofs had a receipt within %.0f s", a.Due, receiptWithin.Seconds())
+	t.Of = sprintf("of %d valid proofs had a receipt within %.0f s", a.Due, receiptTimeout.Seconds())
 	if a.Seconds < (24 * time.Hour).Seconds() {
 		return t
 	}
@@ -103,7 +103,7 @@ func (a *Availability) availabilityTarget() Target {
 	if 1000*a.Served < 999*a.Due {
 		t.Verdict = Missed
 	}
-	t.Note = sprintf("%s had a certificate within %.0f s.", percent(a.Attested), certificateWithin.Seconds())
+	t.Note = sprintf("%s had a certificate within %.0f s.", percent(a.Attested), certificateTimeout.Seconds())
 	return t
 }
 
@@ -122,7 +122,7 @@ func (a *Availability) recoveryTarget() Target {
 	}
 
 	var longest float64
-	limit := recoveryWithin.Seconds()
+	limit := recoveryTimeout.Seconds()
 	if len(a.RecoverySeconds) > 0 {
 		longest = slices.Max(a.RecoverySeconds)
 		t.Measured = sprintf("%.0f s", math.Ceil(longest))

@@ -103,7 +103,7 @@ func (r *Report) workFigures(add func(measure, of string, value float64)) {
 		add(of, "trades", float64(p.Trades))
 	}
 	if proofs("proofs", r.Proofs); len(r.Lies) > 0 {
-		proofs("liar_proofs", r.LiarProofs)
+		proofs("liar_proofs", r.ByzantineProofs)
 	}
 	for _, l := range r.Lies {
 		who := strings.Join(l.Regions, " ")

@@ -68,8 +68,10 @@ type gateRefusals struct {
 
 // refusalsByGate adds up the simulator's checks under the gates of the page Ledger, in their order. Unexplained refusals come last.
 func (r *Report) refusalsByGate() (list []gateRefusals) {
-	gateOf := map[string]wire.Gate{"signature": wire.GateProof, "schema": wire.GateProof, "sender": wire.GateProof, "timestamp": wire.GateProof, "replay": wire.GateProof,
-		"ihsan": wire.GateClaims, "snr": wire.GateClaims, "policy": wire.GateClaims, "head": wire.GateStep}
+	gateOf := map[string]wire.Gate{
+		"signature": wire.GateProof, "schema": wire.GateProof, "sender": wire.GateProof, "timestamp": wire.GateProof, "replay": wire.GateProof,
+		"ihsan": wire.GateClaims, "snr": wire.GateClaims, "policy": wire.GateClaims, "head": wire.GateStep,
+	}
 	sums := map[wire.Gate]int{}
 	for check, n := range r.RefusedByGate {
 		sums[cmp.Or(gateOf[check], wire.Gate(check))] += n
@@ -227,9 +229,11 @@ func (d *drawn) drawSpread() {
 	if len(d.Spread.Curve) < 2 {
 		return
 	}
-	p := &plot{Title: "Nodes that have a certificate, in percent", Unit: " ms", most: look.Point{X: gossipTargetMS},
+	p := &plot{
+		Title: "Nodes that have a certificate, in percent", Unit: " ms", most: look.Point{X: gossipTargetMS},
 		Text:  sprintf("Over %s, from the moment each was complete.", count(d.Certificates, "certificate")),
-		Marks: []mark{{From: gossipTargetMS, Class: "wait", Text: "target"}}}
+		Marks: []mark{{From: gossipTargetMS, Class: "wait", Text: "target"}},
+	}
 	point := func(x Point) (float64, float64) { return x.MS, 100 * x.Part }
 	addLine(p, "Limit: the fastest route", "dash faint", d.Spread.Limit, point)
 	addLine(p, "This run", "", d.Spread.Curve, point)
@@ -259,7 +263,7 @@ func (d *drawn) drawTimeline() {
 		func(m Moment) Stages { return m.Stages })
 	if len(d.Lies) > 0 {
 		d.Plots["proofs"].Title = "Proofs of " + count(d.Honest(), "honest region")
-		d.Plots["liars"] = proofs("Proofs of "+count(d.Regions-d.Honest(), "lying region")+", counted apart", d.liarProofs(), func(m Moment) Stages { return m.Liars })
+		d.Plots["liars"] = proofs("Proofs of "+count(d.Regions-d.Honest(), "lying region")+", counted apart", d.byzantineProofs(), func(m Moment) Stages { return m.Byzantine })
 	}
 	if slices.ContainsFunc(d.Timeline, func(m Moment) bool { return m.NodesUp != d.Nodes }) {
 		d.Plots["nodes"] = &plot{Title: "Nodes that are down", Unit: " s", Marks: marks}

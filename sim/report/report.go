@@ -39,10 +39,10 @@ type Report struct {
 
 	Example *Example `json:"example"` // nil without certificates
 
-	// Lies has the faults in which regions lied. All proofs of those regions, also the earlier ones, count in LiarProofs and in no other
-	// figure, except for [Moment.Liars].
-	Lies       []Lie  `json:"lies"`
-	LiarProofs Proofs `json:"liar_proofs,omitzero"`
+	// Lies has the faults in which regions lied. All proofs of those regions, also the earlier ones, count in ByzantineProofs and in no other
+	// figure, except for [Moment.Byzantine].
+	Lies            []Lie  `json:"lies"`
+	ByzantineProofs Proofs `json:"liar_proofs,omitzero"`
 
 	Proofs        Proofs         `json:"proofs"`
 	RefusedByGate map[string]int `json:"refused_by_gate"`
@@ -337,11 +337,11 @@ type Region struct {
 
 // Moment is a point of the timeline.
 type Moment struct {
-	At       float64 `json:"at_seconds"` // virtual, since the workload began
-	NodesUp  int     `json:"nodes_up"`
-	Stages           // of the regions that never lied
-	Liars    Stages  `json:"liars,omitzero"`
-	Messages int64   `json:"messages"`
+	At        float64 `json:"at_seconds"` // virtual, since the workload began
+	NodesUp   int     `json:"nodes_up"`
+	Stages            // of the regions that never lied
+	Byzantine Stages  `json:"liars,omitzero"`
+	Messages  int64   `json:"messages"`
 }
 
 // Stages counts the proofs that have reached each stage.

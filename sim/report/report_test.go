@@ -20,7 +20,8 @@ import (
 
 // full returns a report in which every field is set.
 func full() *Report {
-	r := &Report{Schema: Schema, Engine: EngineReal, Scenario: "a <b>bold</b> scenario", Seed: 7, Nodes: 10_000, Regions: 100, Voters: 500, Members: 9500, Quorum: 67,
+	r := &Report{
+		Schema: Schema, Engine: EngineReal, Scenario: "a <b>bold</b> scenario", Seed: 7, Nodes: 10_000, Regions: 100, Voters: 500, Members: 9500, Quorum: 67,
 		Routers: 10_000, Certificates: 20, PropagationMS: Quantiles{80, 120, 140, 180}, LimitMS: 130, Ratio: 1.08,
 		Proofs:        Proofs{Submitted: 2000, Committed: 1999, Attested: 1999, Refused: 1, Bad: 1, Transitions: 1600, Licensed: 360, Sessions: 170, Trades: 200},
 		RefusedByGate: map[string]int{"budget": 1, "fate": 0}, FatePassRate: new(0.995), Gini: new(0.312), Working: Working{Regions: 20, AtOnce: 1, Share: 0.01},
@@ -39,8 +40,10 @@ func full() *Report {
 		Events:   []Event{{12.4, "begins: halves"}, {12.5, "broken: committed proofs survive"}},
 		Traffic:  Traffic{MessagesPerNode: 1234.5, BytesPerNode: 1 << 20, Copies: 300_000, Duplicates: 100_000, CopiesPerNodeCertificate: 1.5, DuplicatesPerDelivery: 0.5, Protocols: []Protocol{{"/bizra/gossip/1.0.0", 12_345_678, 1 << 33}}},
 		Spread:   Spread{Pairs: 199_980, WithinFactor: 1.25, WithinPart: 0.993, NearPairs: 70_000, NearLate: 3, InReach: 100_000, InTime: 99_999},
-		Example: &Example{Region: "r001", Size: 9, From: "eu-central-1",
-			Places: map[string]Arrival{"eu-central-1": {300, 300, 2}, "ap-southeast-2": {300, 300, 128}, "ap-northeast-1": {Nodes: 300}}},
+		Example: &Example{
+			Region: "r001", Size: 9, From: "eu-central-1",
+			Places: map[string]Arrival{"eu-central-1": {300, 300, 2}, "ap-southeast-2": {300, 300, 128}, "ap-northeast-1": {Nodes: 300}},
+		},
 	}
 	for _, name := range []string{"commit", "certificate", "every node", "attested"} {
 		r.Timings = append(r.Timings, Timing{Name: name, What: "from one thing → another", Count: 2000, Took: Quantiles{100, 200, 1300, 4000}, Limit: Quantiles{90, 100, 110, 120}, Ratio: 1.1})
@@ -69,9 +72,11 @@ func TestTable(t *testing.T) {
 			t.Errorf("%d columns, or blanks at the end: %q", n, line)
 		}
 	}
-	for _, want := range []string{"10,000 (10,000 running GossipSub routers)", "2,000 submitted, 1,999 committed", "199,980 reused", "took effect 3 times",
+	for _, want := range []string{
+		"10,000 (10,000 running GossipSub routers)", "2,000 submitted, 1,999 committed", "199,980 reused", "took effect 3 times",
 		"took no effect", "BROKEN", "seed 7", "12.5s", "entry 7 of r003 is lost", "1 promise broken", "begins: halves", "r003-2 crashes", "found no quorum while", "12,345,678 messages", "4.0 GiB", "99.30 %",
-		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions", "99.9 % of the deliveries met it"} {
+		"budget 1, fate 0", "pass rate: 99.50 %", "Gini 0.312", "1 of 100 worked at once (1.00 %)", "1,600 transitions", "99.9 % of the deliveries met it",
+	} {
 		if !strings.Contains(strings.Join(strings.Fields(b.String()), " "), want) {
 			t.Errorf("the table lacks %q:\n%s", want, b.String())
 		}
@@ -149,8 +154,10 @@ func TestHTML(t *testing.T) {
 	if n := strings.Count(page, `<div class="plot">`); n != 3 {
 		t.Errorf("%d plots, want 3", n)
 	}
-	for _, want := range []string{">99.5 %</b>", "<b>0.312</b>", "worked at once: 1 of 100", "<span>Budget tier</span>", look.CSS(),
-		"From Frankfurt, one certificate reached 1 of 3 places", "Sydney: 300 of 300 nodes after 128 ms", "Tokyo: 0 of 300 nodes<"} {
+	for _, want := range []string{
+		">99.5 %</b>", "<b>0.312</b>", "worked at once: 1 of 100", "<span>Budget tier</span>", look.CSS(),
+		"From Frankfurt, one certificate reached 1 of 3 places", "Sydney: 300 of 300 nodes after 128 ms", "Tokyo: 0 of 300 nodes<",
+	} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page lacks %q", want)
 		}
@@ -210,8 +217,10 @@ func TestSummary(t *testing.T) {
 		"a last lie":    {func(r *Report) { r.Lies = []Lie{{Regions: lie.Regions}} }, "Among 10,000 nodes", "+?-++"},
 		"no epoch":      {func(r *Report) { r.Invariants[2].Checks = 0 }, calm, "+?-?+"},
 		"a stall":       {func(r *Report) { r.Lies, r.Findings = []Lie{lie}, []string{"stalled"} }, "Among 10,000 nodes, region r007 rewrote history, so attestation stalled", "+--++"},
-		"colluders": {func(r *Report) { r.Lies, r.Invariants[0].Violations = []Lie{lie}, 1 },
-			"The promise “no contradicting certificates” was broken, as the scenario expects: region r007", "?--??"},
+		"colluders": {
+			func(r *Report) { r.Lies, r.Invariants[0].Violations = []Lie{lie}, 1 },
+			"The promise “no contradicting certificates” was broken, as the scenario expects: region r007", "?--??",
+		},
 	} {
 		r := full()
 		r.Violations, r.Broken, r.Findings, r.Faults, r.Invariants[1].Violations = 0, nil, nil, nil, 0
@@ -258,9 +267,11 @@ func TestJSON(t *testing.T) {
 	if err := json.Unmarshal(text, &v); err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]string{"schema": `"bizra-sim/1"`, "nodes": "10000", "regions": "100", "voters": "500", "certificates": "20",
+	for name, want := range map[string]string{
+		"schema": `"bizra-sim/1"`, "nodes": "10000", "regions": "100", "voters": "500", "certificates": "20",
 		"propagation_ms": `{"p50":80,"p90":120,"p99":140,"max":180}`, "limit_ms": "130", "ratio": "1.08", "wall_seconds": "100.5", "peak_rss_bytes": "4294967296", "violations": "1",
-		"refused_by_gate": `{"budget":1,"fate":0}`, "fate_pass_rate": "0.995", "gini": "0.312", "regions_working": `{"at_some_time":20,"at_once":1,"share_at_once":0.01}`} {
+		"refused_by_gate": `{"budget":1,"fate":0}`, "fate_pass_rate": "0.995", "gini": "0.312", "regions_working": `{"at_some_time":20,"at_once":1,"share_at_once":0.01}`,
+	} {
 		if string(v[name]) != want {
 			t.Errorf("%s is %s, want %s", name, v[name], want)
 		}
@@ -325,8 +336,8 @@ func TestFit(t *testing.T) {
 	}
 }
 
-// TestYardsticks checks that missed yardsticks are reported.
-func TestYardsticks(t *testing.T) {
+// TestBenchmarks checks that missed yardsticks are reported.
+func TestBenchmarks(t *testing.T) {
 	t.Parallel()
 	good := full()
 	good.Violations, good.Broken, good.Spread.NearLate = 0, nil, 0
@@ -364,7 +375,7 @@ func TestYardsticks(t *testing.T) {
 		}
 	}
 	var b bytes.Buffer
-	if err := WriteYardsticks(&b, Measure("x", good, bounds)); err != nil || !strings.Contains(b.String(), "the ambitious bound of 4") || strings.Contains(b.String(), "MISSED") {
+	if err := WriteBenchmarks(&b, Measure("x", good, bounds)); err != nil || !strings.Contains(b.String(), "the ambitious bound of 4") || strings.Contains(b.String(), "MISSED") {
 		t.Errorf("%v, %s", err, b.String())
 	}
 	for power, met := range map[float64]bool{0.5: true, 1: true, 2: false} {

@@ -92,8 +92,8 @@ func (a *Runs) Table(w io.Writer) error {
 	return err
 }
 
-// Yardstick compares a figure with its bound.
-type Yardstick struct {
+// Benchmark compares a figure with its bound.
+type Benchmark struct {
 	Of       string  `json:"of"` // name of the run
 	Name     string  `json:"name"`
 	Measured float64 `json:"measured"`
@@ -124,8 +124,8 @@ type Bounds struct {
 }
 
 // Measure compares a run with all bounds.
-func Measure(of string, r *Report, b Bounds) (list []Yardstick) {
-	add := func(y Yardstick) {
+func Measure(of string, r *Report, b Bounds) (list []Benchmark) {
+	add := func(y Benchmark) {
 		y.Of = of
 		y.Met = y.AtLeast && y.Measured >= y.Bound || !y.AtLeast && y.Measured <= y.Bound
 		list = append(list, y)
@@ -134,26 +134,26 @@ func Measure(of string, r *Report, b Bounds) (list []Yardstick) {
 	if !r.OK() {
 		violations = max(1, violations)
 	}
-	add(Yardstick{Name: "violations, or 1 if the run failed", Measured: violations})
-	add(Yardstick{Name: "promises that were not checked", Measured: float64(r.Count(StatusNotChecked))})
-	add(Yardstick{Name: "committed transitions, % of all proofs", Measured: 100 * float64(r.Proofs.Transitions) / float64(max(1, r.Proofs.Submitted)), Bound: transitionsLeast, AtLeast: true})
-	add(Yardstick{Name: "FATE pass rate, %", Measured: 100 * *cmp.Or(r.FatePassRate, new(0.0)), Bound: fatePassLeast, AtLeast: true})
-	add(Yardstick{Name: "Gini coefficient, or 1 if not measured", Measured: *cmp.Or(r.Gini, new(1.0)), Bound: giniMost})
+	add(Benchmark{Name: "violations, or 1 if the run failed", Measured: violations})
+	add(Benchmark{Name: "promises that were not checked", Measured: float64(r.Count(StatusNotChecked))})
+	add(Benchmark{Name: "committed transitions, % of all proofs", Measured: 100 * float64(r.Proofs.Transitions) / float64(max(1, r.Proofs.Submitted)), Bound: transitionsLeast, AtLeast: true})
+	add(Benchmark{Name: "FATE pass rate, %", Measured: 100 * *cmp.Or(r.FatePassRate, new(0.0)), Bound: fatePassLeast, AtLeast: true})
+	add(Benchmark{Name: "Gini coefficient, or 1 if not measured", Measured: *cmp.Or(r.Gini, new(1.0)), Bound: giniMost})
 	if b.WallSeconds > 0 {
-		add(Yardstick{Name: "wall, s", Measured: r.WallSeconds, Bound: b.WallSeconds, Moonshot: b.WallMoonshot})
+		add(Benchmark{Name: "wall, s", Measured: r.WallSeconds, Bound: b.WallSeconds, Moonshot: b.WallMoonshot})
 	}
 	if b.GiB > 0 {
-		add(Yardstick{Name: "peak memory, GiB", Measured: float64(r.PeakRSSBytes) / (1 << 30), Bound: b.GiB, Moonshot: b.GiBMoonshot})
+		add(Benchmark{Name: "peak memory, GiB", Measured: float64(r.PeakRSSBytes) / (1 << 30), Bound: b.GiB, Moonshot: b.GiBMoonshot})
 	}
-	add(Yardstick{Name: "pairs within 1.25 × direct + 10 ms, %", Measured: 100 * r.Spread.WithinPart, Bound: spreadPartLeast, AtLeast: true})
+	add(Benchmark{Name: "pairs within 1.25 × direct + 10 ms, %", Measured: 100 * r.Spread.WithinPart, Bound: spreadPartLeast, AtLeast: true})
 	late := 100 * float64(r.Spread.NearLate) / float64(max(1, r.Spread.NearPairs))
-	add(Yardstick{Name: "near pairs that took 100 ms or longer, %", Measured: late, Bound: nearLateMost})
-	add(Yardstick{Name: "certificate time / limit, median", Measured: r.timing("certificate").Ratio, Bound: certificateMost})
+	add(Benchmark{Name: "near pairs that took 100 ms or longer, %", Measured: late, Bound: nearLateMost})
+	add(Benchmark{Name: "certificate time / limit, median", Measured: r.timing("certificate").Ratio, Bound: certificateMost})
 	return list
 }
 
 // MeasureGrowth checks that the copies of a certificate grow no faster than the logarithm of the number of nodes.
-func MeasureGrowth(runs []*Report) Yardstick {
+func MeasureGrowth(runs []*Report) Benchmark {
 	var x, y []float64
 	for _, r := range runs {
 		if copies := r.Traffic.CopiesPerNodeCertificate; copies > 0 && r.Nodes > 1 {
@@ -162,11 +162,11 @@ func MeasureGrowth(runs []*Report) Yardstick {
 	}
 	power := FitLine(x, y)
 	least := power.Slope - power.Band
-	return Yardstick{Of: "growth", Name: "copies ∝ (log nodes)^p: lower bound of p", Measured: least, Bound: 1, Met: least <= 1 && len(x) > 2}
+	return Benchmark{Of: "growth", Name: "copies ∝ (log nodes)^p: lower bound of p", Measured: least, Bound: 1, Met: least <= 1 && len(x) > 2}
 }
 
-// WriteYardsticks writes one line for each yardstick.
-func WriteYardsticks(w io.Writer, list []Yardstick) error {
+// WriteBenchmarks writes one line for each yardstick.
+func WriteBenchmarks(w io.Writer, list []Benchmark) error {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "\n%-14s%-42s %9s %9s  %s\n", "run", "yardstick", "measured", "bound", "")
 	for _, y := range list {

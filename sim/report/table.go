@@ -110,7 +110,7 @@ func (t *table) work(r *Report) {
 	t.section("proofs", "%d submitted, %d committed, %d refused, %d without an answer; %d\u00a0attested by %d certificates", p.Submitted,
 		p.Committed, p.Refused, p.Failed, p.Attested, r.Certificates)
 	if len(r.Lies) > 0 {
-		t.section("liars", "counted apart, and in no other figure: %s", r.liarProofs())
+		t.section("liars", "counted apart, and in no other figure: %s", r.byzantineProofs())
 	}
 	t.section("committed", "%d transitions (%d used a licence, %d ended a session), %d\u00a0trades, %d others, such as openings of sessions",
 		p.Transitions, p.Licensed, p.Sessions, p.Trades, p.Committed-p.Transitions-p.Trades)
@@ -124,8 +124,8 @@ func (t *table) work(r *Report) {
 	t.section("Gini", "%s, the highest among the markets with work; the limit is %.2f", r.gini(), giniMost)
 }
 
-func (r *Report) liarProofs() string {
-	p := r.LiarProofs
+func (r *Report) byzantineProofs() string {
+	p := r.ByzantineProofs
 	return sprintf("%d submitted: %d committed and %d refused before the lie, %d answers ignored after it, %d without an answer. %d attested.",
 		p.Submitted, p.Committed, p.Refused, p.Ignored, p.Failed, p.Attested)
 }

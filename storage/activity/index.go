@@ -25,11 +25,11 @@ import (
 )
 
 const (
-	formVersion  = 15               // version of the tables; an index with another one is rebuilt
-	readersMax   = 2                // concurrent searches; few, so that a voter has time for its work
-	busyTimeout  = 10 * time.Second // wait for the file lock of another process
-	searchWithin = 5 * time.Second
-	readerAge    = time.Minute // a connection is then opened again, in case the file was replaced
+	formVersion   = 15               // version of the tables; an index with another one is rebuilt
+	readersMax    = 2                // concurrent searches; few, so that a voter has time for its work
+	busyTimeout   = 10 * time.Second // wait for the file lock of another process
+	searchTimeout = 5 * time.Second
+	readerAge     = time.Minute // a connection is then opened again, in case the file was replaced
 )
 
 // writerSettings keep the pages of a large transaction in memory (16 MiB), and let several transactions share a

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	placeLedger    = "ledger"
+	cursorLedger   = "ledger"
 	entriesAtATime = 4000                   // in one transaction
 	bytesAtATime   = 8 << 20                // of those entries
 	followPause    = 500 * time.Millisecond // between transactions, so that each has many entries when the ledger is busy
@@ -43,7 +43,7 @@ type Ledger interface {
 // After a restart, it continues at once.
 func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 	if err := x.Write(ctx, func(w *Writer) error {
-		if place := w.Place(placeLedger); place != "" {
+		if place := w.Cursor(cursorLedger); place != "" {
 			var next int64
 			_, _ = fmt.Sscan(place, &next) // an unreadable place is handled later
 			x.entries.Store(next)
@@ -88,17 +88,17 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 func (x *Index) Want(ctx context.Context) error {
 	x.want()
 	return x.Write(ctx, func(w *Writer) error {
-		if w.Place(placeLedger) != "" {
+		if w.Cursor(cursorLedger) != "" {
 			return nil
 		}
-		return w.SetPlace(placeLedger, "0 -")
+		return w.SetCursor(cursorLedger, "0 -")
 	})
 }
 
 // A search waits for the index only briefly, and only if the index can catch up in that time.
 const (
-	awaitedMax  = 20_000 // entries
-	awaitWithin = 3 * time.Second
+	awaitedMax   = 20_000 // entries
+	awaitTimeout = 3 * time.Second
 )
 
 // Await gives the index a moment to reach the first size entries of the ledger, so that a search sees what was just
@@ -109,7 +109,7 @@ func (x *Index) Await(ctx context.Context, size int64) (int64, error) {
 		return 0, err
 	}
 
-	timeout := time.After(awaitWithin)
+	timeout := time.After(awaitTimeout)
 	for {
 		changed := x.Changed()
 		has := x.entries.Load()
@@ -181,7 +181,7 @@ func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, m
 		if err != nil {
 			return err
 		}
-		return w.SetPlace(placeLedger, fmt.Sprintf("%d %s", next, sum))
+		return w.SetCursor(cursorLedger, fmt.Sprintf("%d %s", next, sum))
 	})
 	if err != nil {
 		return last, false, err
@@ -197,7 +197,7 @@ func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, m
 
 // next returns the first entry that the index does not have. If the index belongs to another ledger, next clears it.
 func (w *Writer) next(v *fsm.View, size int64) (next int64, err error) {
-	place := w.Place(placeLedger)
+	place := w.Cursor(cursorLedger)
 	if place == "" {
 		return 0, nil
 	}
@@ -344,8 +344,10 @@ func (w *Writer) newRules(e *fsm.Entry, by string, version int64) error {
 
 // regionCall adds an entry that concerns the whole region.
 func (w *Writer) regionCall(e *fsm.Entry, by, command string) error {
-	r := &Row{Call: wire.Call{Entry: &e.Index, AgentID: by, Tool: "federation", Decision: wire.CallAllowed,
-		Command: command, Generation: w.generationOf(e)}}
+	r := &Row{Call: wire.Call{
+		Entry: &e.Index, AgentID: by, Tool: "federation", Decision: wire.CallAllowed,
+		Command: command, Generation: w.generationOf(e),
+	}}
 	if e.Envelope != nil {
 		digest := e.Envelope.Digest()
 		r.Digest = hex.EncodeToString(digest[:])
@@ -398,9 +400,11 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 	data, receipt := e.Envelope.Payload.Data, v.ReceiptOf(e)
 	meta := data.At("meta")
 	digest := e.Envelope.Digest()
-	r := &Row{Call: wire.Call{Entry: &e.Index, Digest: hex.EncodeToString(digest[:]), AgentID: e.Envelope.Sender.AgentID, Agent: text(meta, "cli"),
+	r := &Row{Call: wire.Call{
+		Entry: &e.Index, Digest: hex.EncodeToString(digest[:]), AgentID: e.Envelope.Sender.AgentID, Agent: text(meta, "cli"),
 		Subagent: text(meta, "subagent_type"), Person: text(meta, "person"), Host: text(meta, "host"), Session: receipt.Session, Tool: text(data, "input", "tool"),
-		Command: text(data, "input", "command"), Effects: effect.Read(pci.ReadObject(data)), Result: text(meta, "result")}}
+		Command: text(data, "input", "command"), Effects: effect.Read(pci.ReadObject(data)), Result: text(meta, "result"),
+	}}
 	r.Tool, r.Session = cmp.Or(r.Tool, text(data, "operation")), cmp.Or(r.Session, text(data, "session"))
 	r.Person = cmp.Or(w.ownerOf(v, r.AgentID), r.Person) // the name in the proof is only the agent's claim
 	r.TookMillis, r.Line = number(meta, "took_ms"), LineKey(text(meta, "at"), text(meta, "log", "id"))
@@ -457,7 +461,7 @@ func (r *Row) decide(receipt *fsm.Receipt, data pci.Value, to session.State) {
 		r.Rule = cmp.Or(r.Rule, receipt.Reason)
 	case receipt.Code != pci.Success:
 		r.Decision, r.Message = wire.CallStopped, receipt.Message()
-		if ruling != nil && ruling.Decision == effect.Ask {
+		if ruling != nil && ruling.Verdict == effect.Ask {
 			r.Decision = wire.CallWaiting
 			if text(meta, "repeats") != "" { // the first attempt waits
 				r.Decision = wire.CallAsked

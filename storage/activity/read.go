@@ -228,7 +228,7 @@ func search[T any](ctx context.Context, x *Index, query string, args []any, colu
 	if err := x.renew(ctx); err != nil {
 		return nil, err
 	}
-	within, cancel := context.WithTimeout(ctx, searchWithin)
+	within, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
 	rows, err := x.db.QueryContext(within, query, args...)
 	if err == nil {

@@ -83,8 +83,10 @@ type count struct {
 func (x *Index) Write(ctx context.Context, run func(*Writer) error) error {
 	err := x.change(ctx, func() error {
 		// A transaction is short. With a context that can end, the driver would start a goroutine for each statement.
-		w := &Writer{ctx: context.WithoutCancel(ctx), index: x, words: map[int64]indexed{}, replace: map[int64]indexed{}, counts: map[count]int64{}, scores: map[int64]scoreSums{},
-			progress: map[string]*wire.Progress{}}
+		w := &Writer{
+			ctx: context.WithoutCancel(ctx), index: x, words: map[int64]indexed{}, replace: map[int64]indexed{}, counts: map[count]int64{}, scores: map[int64]scoreSums{},
+			progress: map[string]*wire.Progress{},
+		}
 		if err := run(w); err != nil {
 			return err
 		}
@@ -140,14 +142,14 @@ func (w *Writer) prepared(query string) *sql.Stmt {
 	return w.index.prepared[query]
 }
 
-// Place returns the place up to which a source was read, or "" if it was not read yet.
-func (w *Writer) Place(source string) (value string) {
+// Cursor returns the place up to which a source was read, or "" if it was not read yet.
+func (w *Writer) Cursor(source string) (value string) {
 	w.one(&value, `SELECT value FROM places WHERE name = ?`, source)
 	return value
 }
 
-// SetPlace stores the place up to which a source was read.
-func (w *Writer) SetPlace(source, value string) error {
+// SetCursor stores the place up to which a source was read.
+func (w *Writer) SetCursor(source, value string) error {
 	w.exec(`INSERT OR REPLACE INTO places VALUES (?, ?)`, source, value)
 	return w.err
 }

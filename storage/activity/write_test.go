@@ -38,7 +38,7 @@ func TestEntriesAreNotScanned(t *testing.T) {
 
 func TestASearchWaitsOnlyBriefly(t *testing.T) {
 	const has = 500
-	for missing, want := range map[int64]time.Duration{0: 0, 1: awaitWithin, awaitedMax: awaitWithin, awaitedMax + 1: 0} {
+	for missing, want := range map[int64]time.Duration{0: 0, 1: awaitTimeout, awaitedMax: awaitTimeout, awaitedMax + 1: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			x, err := Open(t.Context(), filepath.Join(t.TempDir(), "index"))
 			if err != nil {

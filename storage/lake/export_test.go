@@ -72,8 +72,10 @@ func TestLosingARaceIsNoError(t *testing.T) {
 		rival := cfg
 		rival.Source = &source{ledger: s.ledger, certificates: s.certificates[:winner], documents: s.documents}
 		race := sync.OnceValues(func() (Report, error) { return Export(t.Context(), rival) })
-		cfg.Source = &source{ledger: s.ledger, certificates: s.certificates[:2], documents: s.documents,
-			onEntries: func(tlog.Tile, string, []byte) error { _, err := race(); return err }}
+		cfg.Source = &source{
+			ledger: s.ledger, certificates: s.certificates[:2], documents: s.documents,
+			onEntries: func(tlog.Tile, string, []byte) error { _, err := race(); return err },
+		}
 		wantExport(t, cfg, want[0], want[1])
 		wantValid(t, Config{Lake: cfg.Lake, Document: cfg.Document}, s.name(), want[0])
 	}
@@ -269,7 +271,7 @@ func TestColumns(t *testing.T) {
 func TestEntriesWithoutProofAndTimesFarAway(t *testing.T) {
 	var rows []row
 	for _, e := range []*fsm.Entry{
-		{Kind: fsm.EntryBreaker, TimeMillis: millisMax, Outcome: fsm.Outcome{Breaker: &fsm.Decision{AgentID: "ada"}}},
+		{Kind: fsm.EntryBreaker, TimeMillis: millisMax, Outcome: fsm.Outcome{Breaker: &fsm.BreakerDecision{AgentID: "ada"}}},
 		{Kind: fsm.EntryEpoch, TimeMillis: 1 << 62, Outcome: fsm.Outcome{Epoch: &outcome.Epoch{}}},
 		{Kind: fsm.EntryVersion, TimeMillis: 5, AheadMillis: 6},
 	} {

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	requestWithin  = 30 * time.Second
+	requestTimeout = 30 * time.Second
 	retryAfterMax  = 10 * time.Minute
 	answerBytesMax = 64 << 10
 	mediaProtobuf  = "application/x-protobuf"
@@ -46,8 +46,10 @@ const (
 // ReceiverOf returns a receiver with this URL. If the URL is empty, it comes from the standard environment variables.
 // Headers always come from there, so that no list of processes shows a token.
 func ReceiverOf(kind, address string, getenv func(string) string) Receiver {
-	return Receiver{URL: cmp.Or(address, getenv("OTEL_EXPORTER_OTLP_"+kind+"_ENDPOINT")),
-		Headers: cmp.Or(getenv("OTEL_EXPORTER_OTLP_"+kind+"_HEADERS"), getenv("OTEL_EXPORTER_OTLP_HEADERS"))}
+	return Receiver{
+		URL:     cmp.Or(address, getenv("OTEL_EXPORTER_OTLP_"+kind+"_ENDPOINT")),
+		Headers: cmp.Or(getenv("OTEL_EXPORTER_OTLP_"+kind+"_HEADERS"), getenv("OTEL_EXPORTER_OTLP_HEADERS")),
+	}
 }
 
 // Validate returns an error if the receiver is not valid.
@@ -107,7 +109,7 @@ func newSender(r Receiver, path, version string) (*sender, error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone() //nolint:errcheck // it always has this type
 	transport.MaxIdleConns = 1
 	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect could send a token to another host
-	return &sender{&http.Client{Transport: transport, Timeout: requestWithin, CheckRedirect: noRedirect}, u.String(), headers}, nil
+	return &sender{&http.Client{Transport: transport, Timeout: requestTimeout, CheckRedirect: noRedirect}, u.String(), headers}, nil
 }
 
 // send sends one request and returns the response. The error matches errRefused, or is a [*busyError].

@@ -109,7 +109,7 @@ func (l *lab) strip() error {
 
 // session runs the CLI with a plan of tool calls, and returns their results.
 func (l *lab) session(ctx context.Context, folder string, resume bool, calls fakemodel.Plan) (results string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, sessionWithin)
+	ctx, cancel := context.WithTimeout(ctx, sessionTimeout)
 	defer cancel()
 	model, err := fakemodel.Start(ctx)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 // every node must apply the new constitution. No acknowledged proof may be lost.
 func TestConstitutionIsChangedUnderLoad(t *testing.T) {
 	t.Parallel()
-	r := found(t)
+	r := bootstrapRegion(t)
 	var record workload.Record
 	agent := r.Agent("agent", &record, r.Voters...)
 	home := filepath.Join(r.Dir, "reader")

@@ -265,7 +265,7 @@ func TestOpenRegion(t *testing.T) {
 	if code != 0 {
 		t.Fatalf("bizra keygen: exit %d, %s", code, stderr)
 	}
-	r := Found(t, Options{Voters: 1, Flags: []string{"--reader", strings.TrimSpace(stdout)}})
+	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--reader", strings.TrimSpace(stdout)}})
 	u := newUser(t)
 	for _, c := range []struct {
 		args []string

@@ -19,7 +19,7 @@ import (
 // acknowledged before the last backup began must be there. The region accepts new proofs, and new voters join.
 func TestRegionIsRestoredFromABackup(t *testing.T) {
 	t.Parallel()
-	r := found(t, "--open-entries")
+	r := bootstrapRegion(t, "--open-entries")
 	var record workload.Record
 	disaster, strike := context.WithCancel(t.Context())
 	var loading sync.WaitGroup
@@ -107,7 +107,7 @@ func submitText(t *testing.T, r *Region, a *workload.Agent, reason string) (dige
 // TestMemberIsRestored creates a member of a running region from a backup. The member gets the missing entries from other nodes.
 func TestMemberIsRestored(t *testing.T) {
 	t.Parallel()
-	r := found(t, "--open-entries")
+	r := bootstrapRegion(t, "--open-entries")
 	var record workload.Record
 	agent := r.Agent("ada", &record, r.Voters...)
 	for i := range 20 {

@@ -20,7 +20,7 @@ import (
 
 func TestClientsInOtherLanguages(t *testing.T) {
 	t.Parallel()
-	r := found(t)
+	r := bootstrapRegion(t)
 	var record workload.Record
 	agent := r.Agent("polyglot", &record, r.Voters[0])
 	t.Run("as json.dumps writes", func(t *testing.T) { asPythonWrites(t, r, agent) })
@@ -39,7 +39,8 @@ func asPythonWrites(t *testing.T, r *Region, agent *workload.Agent) {
 	opened := mustAck(t, agent, workload.OpenStep(r.Name, "dumps"))
 	env, err := agent.Sign(workload.Step{Action: "session.transition", Head: opened.Receipt.Head, Data: map[string]any{
 		"session": "dumps", "to": "active", "operation": "naïve_😀_\"quoted\"_\\_/_\x7f", "intent": "naïve 😀 \u2028 \"quoted\" \\ / \x7f \t",
-		"operation_type": "read", "input": 1e-7, "meta": map[string]any{"description": "π", "zeta": 1, "Alpha": []any{1.5, -0.25, true, nil}, "π": "ü"}}})
+		"operation_type": "read", "input": 1e-7, "meta": map[string]any{"description": "π", "zeta": 1, "Alpha": []any{1.5, -0.25, true, nil}, "π": "ü"},
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,7 @@ func rotated(nodes []*Node, by int) []*Node {
 
 func TestLeaderIsKilledUnderLoad(t *testing.T) {
 	t.Parallel()
-	r := found(t)
+	r := bootstrapRegion(t)
 	var record workload.Record
 	const submitters = 6
 	agents := make([]*workload.Agent, submitters)
@@ -144,7 +144,7 @@ func checkChains(t *testing.T, r *Region, acked []workload.Acked) {
 
 func TestAllAreKilledAndStartAgain(t *testing.T) {
 	t.Parallel()
-	r := found(t)
+	r := bootstrapRegion(t)
 	var record workload.Record
 	agents := []*workload.Agent{r.Agent("agent-a", &record, r.Voters...), r.Agent("agent-b", &record, rotated(r.Voters, 1)...)}
 	for round := range 2 {
@@ -176,7 +176,7 @@ func TestAllAreKilledAndStartAgain(t *testing.T) {
 // leader. The old leader must not answer with old data.
 func TestLeaderThatHangs(t *testing.T) {
 	t.Parallel()
-	r := found(t)
+	r := bootstrapRegion(t)
 	var record workload.Record
 	agent := r.Agent("agent", &record, r.Voters...)
 	w, err := agent.Open(t.Context(), "hung")

@@ -98,7 +98,7 @@ func TestJoinDev(t *testing.T) {
 
 func TestJoinWithAToken(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
+	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
 	dir, voter := t.TempDir(), r.Voters[0].Ready
 	line := strings.Fields(r.MustBizra("federation", "invite", "--operator-key", r.Operator, "--node", voter.HTTP))[1:]
 	withoutID, _, _ := strings.Cut(voter.Address, "/p2p/")

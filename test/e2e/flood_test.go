@@ -28,7 +28,7 @@ const (
 // bounded.
 func TestTenThousandSockets(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Voters: 1})
+	r := Bootstrap(t, Options{Voters: 1})
 	n := r.Voters[0]
 	var record workload.Record
 	agent := r.Agent("agent", &record, n)

@@ -56,7 +56,7 @@ func BenchmarkGrowth(b *testing.B) {
 		if proofs < growthSnapshots {
 			flags = append(flags, "--snapshot-entries", fmt.Sprint(growthSnapshotEntries))
 		}
-		r := Found(b, Options{Voters: voters, Flags: flags, Federation: []string{"--constitution", withoutQuotas(b)}})
+		r := Bootstrap(b, Options{Voters: voters, Flags: flags, Federation: []string{"--constitution", withoutQuotas(b)}})
 		g := &growth{b: b, r: r, until: proofs}
 		for i := range growthAgents {
 			a := r.Agent(fmt.Sprintf("agent-%d", i), &workload.Record{}, r.Voters...)

@@ -208,7 +208,7 @@ type container struct {
 // newContainer follows docs/reference/guard-protocol.md. The region is down afterwards.
 func newContainer(t *testing.T) *container {
 	t.Helper()
-	r, volume := Found(t, Options{Voters: 1}), t.TempDir()
+	r, volume := Bootstrap(t, Options{Voters: 1}), t.TempDir()
 	c := &container{volume: volume, voter: r.Voters[0], tokens: filepath.Join(r.Dir, "tokens"), app: newUser(t), person: newUser(t), command: []string{built.guard}}
 	c.approverKey = filepath.Join(c.person.home, "ada.key")
 	ada, err := keyfile.Create(c.approverKey, []byte(passphrase))
@@ -223,8 +223,10 @@ func newContainer(t *testing.T) *container {
 	c.voter.Stop()
 	if exec.CommandContext(t.Context(), "unshare", "-Urm", "mount", "--bind", volume, volume).Run() == nil { // not every system permits it
 		outbox = filepath.Join(c.app.home, "outbox")
-		c.command = []string{"unshare", "-Urm", "sh", "-ec", `mkdir -p outbox; mount --bind "$1" outbox; mount -t tmpfs none "$2"; mount -t tmpfs none "$3"; exec "$0"`,
-			built.guard, volume, c.person.home, r.Dir}
+		c.command = []string{
+			"unshare", "-Urm", "sh", "-ec", `mkdir -p outbox; mount --bind "$1" outbox; mount -t tmpfs none "$2"; mount -t tmpfs none "$3"; exec "$0"`,
+			built.guard, volume, c.person.home, r.Dir,
+		}
 	}
 	t.Logf("the guard runs as %q", c.command)
 	token := func(role string) string {

@@ -25,7 +25,7 @@ import (
 func TestKeysInAToken(t *testing.T) {
 	token := newToken(t, "a-log", "a-cosign", "ada")
 	token.startAgent()
-	r := Found(t, Options{})
+	r := Bootstrap(t, Options{})
 	var record workload.Record
 	agent := r.Agent("agent", &record, r.Voters...)
 	certified := func(what string) {

@@ -33,7 +33,7 @@ type bench struct {
 
 func newBench(t *testing.T) *bench {
 	t.Helper()
-	b := &bench{r: found(t), record: &workload.Record{}}
+	b := &bench{r: bootstrapRegion(t), record: &workload.Record{}}
 	b.target = b.r.Others(b.r.Leader())[0] // a node that forwards requests to the leader
 	b.agent = b.r.Agent("agent", b.record, b.target)
 	acked := mustAck(t, b.agent, workload.OpenStep(b.r.Name, "s"))
@@ -48,8 +48,10 @@ func (b *bench) draft(t *testing.T) pci.Draft {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return pci.Draft{AgentType: pci.AgentPAT, AgentID: b.agent.Signer.AgentID, Action: "session.transition", Data: data,
-		PolicyHash: b.agent.Known.PolicyHash, StateHash: b.head, IhsanScore: 0.99, SNRScore: 0.95}
+	return pci.Draft{
+		AgentType: pci.AgentPAT, AgentID: b.agent.Signer.AgentID, Action: "session.transition", Data: data,
+		PolicyHash: b.agent.Known.PolicyHash, StateHash: b.head, IhsanScore: 0.99, SNRScore: 0.95,
+	}
 }
 
 func (b *bench) signed(t *testing.T, spoil func(*pci.Draft)) []byte {

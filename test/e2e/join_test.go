@@ -49,7 +49,7 @@ func TestJoinWhileTheFirstPeerIsDown(t *testing.T) {
 		}
 		return err
 	})
-	refusedBeforeFounding(t, a)
+	refusedBeforeBootstrap(t, a)
 	c.Start("--join", dead, "--join", b.Ready.Address) // c gets a's address from b
 	for _, v := range r.Voters {
 		v.AwaitReady()
@@ -77,7 +77,7 @@ func TestJoinWhileTheFirstPeerIsDown(t *testing.T) {
 	peersOf(t, a, r)
 }
 
-func refusedBeforeFounding(t *testing.T, n *Node) {
+func refusedBeforeBootstrap(t *testing.T, n *Node) {
 	t.Helper()
 	once := n.Client(func(c *client.Config) { c.RetriesMax = -1 })
 	key, err := pci.GenerateKey()

@@ -38,10 +38,10 @@ func run(m *testing.M) int {
 	return m.Run()
 }
 
-// found creates a region of three voters and waits until all can serve.
-func found(t *testing.T, flags ...string) *Region {
+// bootstrapRegion creates a region of three voters and waits until all can serve.
+func bootstrapRegion(t *testing.T, flags ...string) *Region {
 	t.Helper()
-	return Found(t, Options{Flags: flags})
+	return Bootstrap(t, Options{Flags: flags})
 }
 
 // disk is the content of the ledger in a home.

@@ -9,7 +9,7 @@ import (
 func TestApproveWithOpenRegistration(t *testing.T) {
 	t.Parallel()
 	const reset = "git reset --hard"
-	r := Found(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
+	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
 	u := upWithApprover(t)
 	signs := [][2]string{{"passphrase of", passphrase}}
 	if screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "join", r.Voters[0].Ready.Address); code != 0 || !strings.Contains(screen, "--approver-agent") {
@@ -43,7 +43,7 @@ func TestApproveWithOpenRegistration(t *testing.T) {
 // TestVariableNamesAnotherLedger: $BIZRA_NODE is still set from the tour when the user turns to the agents of this machine.
 func TestVariableNamesAnotherLedger(t *testing.T) {
 	t.Parallel()
-	r, u := Found(t, Options{Voters: 1}), newUser(t)
+	r, u := Bootstrap(t, Options{Voters: 1}), newUser(t)
 	u.up()
 	u.call("c1", "git status")
 	u.awaitRecorded(u.client(), 1)

@@ -43,10 +43,10 @@ func (u *user) sdkCall(agent, tool string) string {
 	return ""
 }
 
-// TestLaptopRegistersTheAgentOfAnotherDoor records calls of agents that are not agent CLIs, in a team's region.
-func TestLaptopRegistersTheAgentOfAnotherDoor(t *testing.T) {
+// TestLaptopRegistersTheAgentOfAnotherIntegration records calls of agents that are not agent CLIs, in a team's region.
+func TestLaptopRegistersTheAgentOfAnotherIntegration(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Voters: 1})
+	r := Bootstrap(t, Options{Voters: 1})
 	voter, u := r.Voters[0], newUser(t)
 	u.up()
 	if reason := u.sdkCall("early", "weather"); reason != "" {
@@ -81,7 +81,7 @@ func TestLaptopRegistersTheAgentOfAnotherDoor(t *testing.T) {
 // TestLaptopUsesAnyVoter joins through a member, and then loses that member and each voter in turn.
 func TestLaptopUsesAnyVoter(t *testing.T) {
 	t.Parallel()
-	r := found(t)
+	r := bootstrapRegion(t)
 	member := join(t, r, r.Voters[0], "a-4")
 	u := newUser(t)
 	u.up()
@@ -124,7 +124,7 @@ func documentDigest(t *testing.T, r *Region) string {
 // TestLaptopFollowsItsRegion keeps a laptop while the only voter is replaced, moves, and is restored from a backup.
 func TestLaptopFollowsItsRegion(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Voters: 1, Flags: []string{"--open-entries"}})
+	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--open-entries"}})
 	first := r.Voters[0]
 	u := newUser(t)
 	u.up()
@@ -170,7 +170,7 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	if out := u.must("join"); strings.Contains(out, "agent register") {
 		t.Errorf("without a voter, bizra join asks to register agents again:\n%s", out)
 	}
-	namesake := Found(t, Options{Voters: 1})
+	namesake := Bootstrap(t, Options{Voters: 1})
 	if _, said, code := u.run("join", namesake.Voters[0].Ready.Address); code != 1 || !strings.Contains(said, "another ledger of the same name") {
 		t.Errorf("with another region of the same name, bizra join ends with %d: %s", code, said)
 	}
@@ -215,7 +215,7 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 // TestOfflineLaptopKeepsItsConstitution: the constitution from joining must not replace a later one while the region is down.
 func TestOfflineLaptopKeepsItsConstitution(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
+	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
 	u := newUser(t)
 	u.up()
 	u.must("join", r.Voters[0].Ready.Address)
@@ -234,7 +234,7 @@ func TestOfflineLaptopKeepsItsConstitution(t *testing.T) {
 // TestMemberFollowsItsRegion does what the runbook says for a member, after all voters were replaced while it was off, and after they moved.
 func TestMemberFollowsItsRegion(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Voters: 1})
+	r := Bootstrap(t, Options{Voters: 1})
 	first := r.Voters[0]
 	member := join(t, r, first, "member")
 	member.Stop()

@@ -15,7 +15,7 @@ import (
 
 func TestMember(t *testing.T) {
 	t.Parallel()
-	r := found(t)
+	r := bootstrapRegion(t)
 	var record workload.Record
 	agent := r.Agent("agent", &record, r.Voters[0])
 	mustAck(t, agent, workload.OpenStep(r.Name, "before"))

@@ -47,7 +47,7 @@ func approve(t *testing.T, r *Region, document string, operators ...operator) {
 // later returns with a new ledger.
 func TestRegionsComeAndGo(t *testing.T) {
 	t.Parallel()
-	f := FoundFederation(t, Options{Name: "fed", Voters: 1, Federation: []string{"--open-registration"}}, "a", "b", "c")
+	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Federation: []string{"--open-registration"}}, "a", "b", "c")
 	a, b, c := f[0], f[1], f[2]
 	var record workload.Record
 	agent := a.Agent("planner", &record, a.Voters...)
@@ -87,7 +87,7 @@ func TestRegionsComeAndGo(t *testing.T) {
 // TestRegionFindsAPartner: a region that was alone adds another one to its federation, and later removes it.
 func TestRegionFindsAPartner(t *testing.T) {
 	t.Parallel()
-	a := Found(t, Options{Name: "a", Voters: 1, Federation: []string{"--open-registration"}})
+	a := Bootstrap(t, Options{Name: "a", Voters: 1, Federation: []string{"--open-registration"}})
 	var record workload.Record
 	agent := a.Agent("planner", &record, a.Voters...)
 	out, third := filepath.Join(a.Dir, "b"), filepath.Join(a.Dir, "third.json")
@@ -121,7 +121,7 @@ func TestRegionFindsAPartner(t *testing.T) {
 // continue, and remove the first.
 func TestRegionLeavesWhileAnotherIsDown(t *testing.T) {
 	t.Parallel()
-	f := FoundFederation(t, Options{Name: "fed", Voters: 1, Federation: []string{"--open-registration"}}, "a", "b", "c", "d", "e")
+	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Federation: []string{"--open-registration"}}, "a", "b", "c", "d", "e")
 	a := f[0]
 	var record workload.Record
 	agent := a.Agent("planner", &record, a.Voters...)

@@ -48,9 +48,9 @@ type memoryRegion struct {
 	ada, bob, approver client.Sender
 }
 
-func foundMemoryRegion(t *testing.T) *memoryRegion {
+func bootstrapMemoryRegion(t *testing.T) *memoryRegion {
 	t.Helper()
-	r := &memoryRegion{Region: Found(t, Options{Flags: []string{"--snapshot-entries", "4"}})}
+	r := &memoryRegion{Region: Bootstrap(t, Options{Flags: []string{"--snapshot-entries", "4"}})}
 	r.all = Client(t, []string{r.Voters[0].Ready.HTTP, r.Voters[1].Ready.HTTP, r.Voters[2].Ready.HTTP})
 	operator, err := pci.LoadKey(r.Operator)
 	if err != nil {
@@ -133,7 +133,7 @@ func (r *memoryRegion) share(text string) string {
 
 func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
 	t.Parallel()
-	r, ctx := foundMemoryRegion(t), t.Context()
+	r, ctx := bootstrapMemoryRegion(t), t.Context()
 	r.expect(r.ada, "")
 	if exists(filepath.Join(r.Voters[0].Home, home.FileMemory)) {
 		t.Error("a region without memories has an index")

@@ -30,8 +30,10 @@ func TestMonitoring(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "go", "-C", "../../deploy/monitoring", "build", "-o", checker, ".").CombinedOutput(); err != nil {
 		t.Fatalf("build deploy/monitoring: %v\n%s", err, out)
 	}
-	regions := FoundFederation(t, Options{Name: "watched",
-		Federation: []string{"--market-supply", "1000000", "--market-resource", "gpu=64@2.5"}}, "a", "b")
+	regions := BootstrapFederation(t, Options{
+		Name:       "watched",
+		Federation: []string{"--market-supply", "1000000", "--market-resource", "gpu=64@2.5"},
+	}, "a", "b")
 	server := startPrometheus(t, regions)
 	await := func(what string, within time.Duration, done func() bool) {
 		t.Helper()

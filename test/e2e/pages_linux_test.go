@@ -22,7 +22,7 @@ import (
 
 // These tests drive the pages in a real browser. `make check-browser` installs what they need and runs them.
 
-const browserWithin = 10 * time.Minute
+const browserTimeout = 10 * time.Minute
 
 // browse runs a task of browser/pages.js. The task prints a line for each thing that must happen outside the browser, and act does it.
 func browse(t *testing.T, task map[string]any, act func(cue string)) {
@@ -39,7 +39,7 @@ func browse(t *testing.T, task map[string]any, act func(cue string)) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), browserWithin)
+	ctx, cancel := context.WithTimeout(t.Context(), browserTimeout)
 	defer cancel()
 	var faults strings.Builder
 	script := exec.CommandContext(ctx, "node", "../../bin/browser/pages.js", string(text))
@@ -87,8 +87,10 @@ func TestPagesOfALaptop(t *testing.T) {
 	if err := os.WriteFile(file, event, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	browse(t, map[string]any{"task": "laptop", "address": u.open(), "passphrase": passphrase, "stopped": 2, "call": "(" + hook + ") < " + file,
-		"env": map[string]string{"HOME": u.home, "PATH": filepath.Dir(u.program) + ":/usr/bin:/bin"}}, nil)
+	browse(t, map[string]any{
+		"task": "laptop", "address": u.open(), "passphrase": passphrase, "stopped": 2, "call": "(" + hook + ") < " + file,
+		"env": map[string]string{"HOME": u.home, "PATH": filepath.Dir(u.program) + ":/usr/bin:/bin"},
+	}, nil)
 	if answer := u.event("PreToolUse", "c7", waits); strings.Contains(answer, "deny") {
 		t.Errorf("after the approval in the browser, %s is answered %s", waits, answer)
 	}
@@ -97,8 +99,10 @@ func TestPagesOfALaptop(t *testing.T) {
 // TestPagesOfAFederation: an operator watches four regions at work, finds out why FATE refused a proof, sees a node join, and sees
 // the next leader after a crash. The task also checks every page, and takes the README's screenshots.
 func TestPagesOfAFederation(t *testing.T) {
-	regions := FoundFederation(t, Options{Name: "demo", Flags: []string{"--open-entries"},
-		Federation: []string{"--market-supply", "1000000", "--market-resource", "cpu=1000@0.1", "--market-resource", "gpu=64@2"}}, "eu", "jp", "uk", "us")
+	regions := BootstrapFederation(t, Options{
+		Name: "demo", Flags: []string{"--open-entries"},
+		Federation: []string{"--market-supply", "1000000", "--market-resource", "cpu=1000@0.1", "--market-resource", "gpu=64@2"},
+	}, "eu", "jp", "uk", "us")
 	eu, clients, voters := regions[0], map[string]*client.Client{}, map[string]string{}
 	for _, r := range regions {
 		var urls []string

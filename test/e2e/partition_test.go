@@ -27,7 +27,7 @@ func attestedSoon(t *testing.T, a *workload.Agent, acked []workload.Acked) {
 // one region. Without a quorum, new proofs are not attested, but none is lost. They are attested when the
 // regions are connected again.
 func TestFederationInPieces(t *testing.T) {
-	f, links := FoundLinked(t, Options{Name: "pieces", Voters: 1}, "a", "b", "c", "d")
+	f, links := BootstrapLinked(t, Options{Name: "pieces", Voters: 1}, "a", "b", "c", "d")
 	var record workload.Record
 	agents := make([]*workload.Agent, len(f))
 	for i, r := range f {

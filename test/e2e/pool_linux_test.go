@@ -84,7 +84,7 @@ func TestNoTokenForAPortThatAnotherProgramHas(t *testing.T) {
 // TestPoolOfPeers lets one laptop use the model of another, by following what the commands and the refusals say.
 func TestPoolOfPeers(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Voters: 1, Flags: []string{"--open-entries"}, Federation: []string{"--market-supply", "1000", "--market-resource", "inference=4@1"}})
+	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--open-entries"}, Federation: []string{"--market-supply", "1000", "--market-resource", "inference=4@1"}})
 	voter, release := r.Voters[0], make(chan struct{})
 	model := standInModel{weights: filepath.Join(t.TempDir(), "m.gguf"), release: release}
 	if err := os.WriteFile(model.weights, []byte("GGUF"), 0o600); err != nil {

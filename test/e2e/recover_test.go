@@ -17,7 +17,7 @@ import (
 // valid. The old voters cannot do harm if their disks reappear.
 func TestRegionIsRecovered(t *testing.T) {
 	t.Parallel()
-	r := found(t, "--open-entries")
+	r := bootstrapRegion(t, "--open-entries")
 	var record workload.Record
 	survivor, lost := r.Voters[0], r.Voters[1:]
 	member := join(t, r, survivor, "reader")
@@ -166,7 +166,7 @@ func move(t *testing.T, from, to string) {
 //test:all
 func TestOlderCopyOfADiskIsFound(t *testing.T) {
 	t.Parallel()
-	r := found(t)
+	r := bootstrapRegion(t)
 	var record workload.Record
 	leader := r.Leader()
 	copied := r.Others(leader)[0]
@@ -205,7 +205,7 @@ func copyFile(t *testing.T, from, to string) {
 // proofs at once. After the others have adopted new keys for it, it continues its ledger, and certificates contain its vote.
 func TestLostRegionContinuesItsLedger(t *testing.T) {
 	t.Parallel()
-	f := FoundFederation(t, Options{Name: "fed", Voters: 1, Flags: []string{"--open-entries"}}, "a", "b", "c")
+	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Flags: []string{"--open-entries"}}, "a", "b", "c")
 	a, b, c := f[0], f[1], f[2]
 	var record workload.Record
 	agent := c.Agent("planner", &record, c.Voters...)

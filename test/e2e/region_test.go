@@ -116,8 +116,10 @@ func newFederation(t testing.TB, o Options, names ...string) (regions []*Region)
 	}
 	dir := filepath.Join(t.TempDir(), o.Name)
 	for _, region := range names {
-		r := &Region{t: t, binary: cmp.Or(o.Binary, built.bizra), flags: o.Flags, Dir: dir, Name: region,
-			Document: filepath.Join(dir, "federation.json"), Operator: filepath.Join(dir, "operators", region+".key")}
+		r := &Region{
+			t: t, binary: cmp.Or(o.Binary, built.bizra), flags: o.Flags, Dir: dir, Name: region,
+			Document: filepath.Join(dir, "federation.json"), Operator: filepath.Join(dir, "operators", region+".key"),
+		}
 		for i := range o.Voters {
 			name := fmt.Sprintf("%s-%d", region, i+1)
 			r.Voters = append(r.Voters, &Node{Name: name, Home: filepath.Join(dir, name), t: t, r: r, log: filepath.Join(dir, name+".log")})
@@ -130,24 +132,24 @@ func newFederation(t testing.TB, o Options, names ...string) (regions []*Region)
 	return regions
 }
 
-// Found creates a region, starts its voters and waits until all can serve.
-func Found(t testing.TB, o Options) *Region {
+// Bootstrap creates a region, starts its voters and waits until all can serve.
+func Bootstrap(t testing.TB, o Options) *Region {
 	t.Helper()
 	r := New(t, o)
 	startAll(r)
 	return r
 }
 
-// FoundFederation creates regions, starts their voters and waits until all can serve.
-func FoundFederation(t testing.TB, o Options, names ...string) []*Region {
+// BootstrapFederation creates regions, starts their voters and waits until all can serve.
+func BootstrapFederation(t testing.TB, o Options, names ...string) []*Region {
 	t.Helper()
 	regions := newFederation(t, o, names...)
 	startAll(regions...)
 	return regions
 }
 
-// FoundLinked does the same as [FoundFederation], with every node behind a relay.
-func FoundLinked(t testing.TB, o Options, names ...string) ([]*Region, *Links) {
+// BootstrapLinked does the same as [BootstrapFederation], with every node behind a relay.
+func BootstrapLinked(t testing.TB, o Options, names ...string) ([]*Region, *Links) {
 	t.Helper()
 	regions := newFederation(t, o, names...)
 	links := Link(t, regions...)

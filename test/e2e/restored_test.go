@@ -27,8 +27,10 @@ import (
 func cachingProxy(t *testing.T) (address string, serve func(*Node)) {
 	var target atomic.Pointer[url.URL]
 	var cache sync.Map
-	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target.Load()) }, FlushInterval: -1,
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusServiceUnavailable) }}
+	proxy := &httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(target.Load()) }, FlushInterval: -1,
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusServiceUnavailable) },
+	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasPrefix(r.URL.Path, "/tile/") {
 			proxy.ServeHTTP(w, r)
@@ -88,7 +90,7 @@ func firstEvent(t *testing.T, node, after string) (kind, id string) {
 // TestReadersLearnOfARestore restores a region twice from the same backup, behind one URL. Each kind of reader learns where the ledger continues.
 func TestReadersLearnOfARestore(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Voters: 1, Flags: []string{"--open-entries"}})
+	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--open-entries"}})
 	node, dir := r.Voters[0], filepath.Join(r.Dir, "backup")
 	address, serve := cachingProxy(t)
 	serve(node)

@@ -37,7 +37,7 @@ func eventsOverLibp2p(t *testing.T, n *Node, key *pci.PrivateKey) (*p2p.Conn, st
 
 func TestARevokedAgentLosesItsStreams(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Voters: 1})
+	r := Bootstrap(t, Options{Voters: 1})
 	n := r.Voters[0]
 	path, key := r.Key("thief")
 	r.MustBizra("agent", "register", "--operator-key", r.Operator, "--owner", "acme", "--agent", "thief="+path, "--node", n.Ready.HTTP)

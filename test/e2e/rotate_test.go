@@ -15,7 +15,7 @@ import (
 // node. The region continues its ledger. The others, whose quorum needs it, attest the proofs signed with the new keys.
 func TestEveryKeyIsRotated(t *testing.T) {
 	t.Parallel()
-	f := FoundFederation(t, Options{Name: "fed", Voters: 1, Flags: []string{"--open-entries"}}, "a", "b", "c")
+	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1, Flags: []string{"--open-entries"}}, "a", "b", "c")
 	a := f[0]
 	var record workload.Record
 	agent := a.Agent("planner", &record, a.Voters...)

@@ -49,7 +49,7 @@ func TestSettingsNeedThePassphrase(t *testing.T) {
 	shows("calls are sent to "+receiver, false)
 	u.must("hook", "export", "off")
 
-	team := Found(t, Options{Voters: 1}).Voters[0].Ready.Address
+	team := Bootstrap(t, Options{Voters: 1}).Voters[0].Ready.Address
 	if _, stderr, code := u.run("join", team, "--yes"); code != 1 || !strings.Contains(stderr, "needs your signature") {
 		t.Errorf("bizra join without a terminal: exit %d, %s", code, stderr)
 	}

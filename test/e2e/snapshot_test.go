@@ -42,7 +42,7 @@ func moments() []moment {
 
 func TestSnapshotCatchUpKilledInTheMiddle(t *testing.T) {
 	t.Parallel()
-	r := found(t, "--snapshot-entries", fmt.Sprint(snapshotEntries), "--trailing-entries", fmt.Sprint(trailingEntries), "--seal-interval", "50ms")
+	r := bootstrapRegion(t, "--snapshot-entries", fmt.Sprint(snapshotEntries), "--trailing-entries", fmt.Sprint(trailingEntries), "--seal-interval", "50ms")
 	var record workload.Record
 	slow := r.Voters[2]
 	agent := r.Agent("agent", &record, r.Voters[0], r.Voters[1])

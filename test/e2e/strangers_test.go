@@ -27,7 +27,7 @@ const forgedTermLead = 1000
 
 func TestStrangersAreRefused(t *testing.T) {
 	t.Parallel()
-	r := found(t)
+	r := bootstrapRegion(t)
 	target := r.Voters[0]
 	var record workload.Record
 	agent := r.Agent("agent", &record, target)
@@ -203,8 +203,10 @@ func invitation(t *testing.T, name string, h host.Host, operator *pci.PrivateKey
 	if err != nil {
 		t.Fatal(err)
 	}
-	inv, err := p2p.SignInvitation(p2p.Invitation{Federation: name, Region: name, Node: node, Role: p2p.RoleMember,
-		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, operator)
+	inv, err := p2p.SignInvitation(p2p.Invitation{
+		Federation: name, Region: name, Node: node, Role: p2p.RoleMember,
+		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
+	}, operator)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -217,8 +219,10 @@ func memberSendsRaft(t *testing.T, r *Region, target *Node) {
 		t.Fatal(err)
 	}
 	h := dialled(t, newKey(t), target)
-	joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{Addresses: []string{target.Ready.Address}, Region: r.Name,
-		Invitation: invitation(t, r.Name, h, operator)})
+	joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{
+		Addresses: []string{target.Ready.Address}, Region: r.Name,
+		Invitation: invitation(t, r.Name, h, operator),
+	})
 	if err != nil || joined.Role != p2p.Member.String() {
 		t.Fatalf("the member was not admitted: %+v, %v", joined, err)
 	}
@@ -267,8 +271,10 @@ func requestVote(t *testing.T, h host.Host, n *Node, name string) error {
 	if err != nil {
 		t.Fatal(err)
 	}
-	request := raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(name), Addr: []byte(name)},
-		Term: s.Raft.Term + forgedTermLead, LastLogIndex: 1 << 40, LastLogTerm: s.Raft.Term + forgedTermLead - 1, LeadershipTransfer: true}
+	request := raft.RequestVoteRequest{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(name), Addr: []byte(name)},
+		Term:      s.Raft.Term + forgedTermLead, LastLogIndex: 1 << 40, LastLogTerm: s.Raft.Term + forgedTermLead - 1, LeadershipTransfer: true,
+	}
 	var response raft.RequestVoteResponse
 	err = trans.RequestVote(raft.ServerID(layer.to.String()), raft.ServerAddress(layer.to.String()), &request, &response)
 	if response.Granted {

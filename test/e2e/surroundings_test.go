@@ -33,7 +33,7 @@ func TestALogThatNobodyReads(t *testing.T) {
 	for name, reader := range map[string]string{"hangs": "exec sleep 300", "gone": "exec true"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := Found(t, Options{Binary: wrapped(t, `exec "$BIZRA" "$@" 2> >(`+reader+` >/dev/null)`), Flags: []string{"--log", "debug"}})
+			r := Bootstrap(t, Options{Binary: wrapped(t, `exec "$BIZRA" "$@" 2> >(`+reader+` >/dev/null)`), Flags: []string{"--log", "debug"}})
 			var record workload.Record
 			agent := r.Agent("agent", &record, r.Voters...)
 			stop := load(t, "log", 1, agent)
@@ -49,7 +49,7 @@ func TestALogThatNobodyReads(t *testing.T) {
 // must not use up the files that the store and Raft's log need.
 func TestIdleClientsLeaveFilesForTheStore(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Binary: wrapped(t, `ulimit -n 320; exec "$BIZRA" "$@"`), Voters: 1, Flags: []string{"--snapshot-entries", "64"}})
+	r := Bootstrap(t, Options{Binary: wrapped(t, `ulimit -n 320; exec "$BIZRA" "$@"`), Voters: 1, Flags: []string{"--snapshot-entries", "64"}})
 	var record workload.Record
 	agent := r.Agent("agent", &record, r.Voters...)
 	address := strings.TrimPrefix(r.Voters[0].Ready.HTTP, "http://")
@@ -83,7 +83,7 @@ func TestHangupReloadsTheConfiguration(t *testing.T) {
 		}
 	}
 	write("min-free: 100\n")
-	r := Found(t, Options{Voters: 1, Flags: []string{"--config", settings}})
+	r := Bootstrap(t, Options{Voters: 1, Flags: []string{"--config", settings}})
 	n := r.Voters[0]
 	read := func() error {
 		token, err := client.ReaderToken(reader, r.Name+"/"+r.Name, time.Now().Add(time.Minute))

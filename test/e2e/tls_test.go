@@ -27,8 +27,10 @@ func writeCertificate(t *testing.T, cert, key string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	about := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		IsCA: true, BasicConstraintsValid: true}
+	about := &x509.Certificate{
+		SerialNumber: big.NewInt(time.Now().UnixNano()), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		IsCA: true, BasicConstraintsValid: true,
+	}
 	c, err1 := x509.CreateCertificate(rand.Reader, about, about, k.Public(), k)
 	p, err2 := x509.MarshalPKCS8PrivateKey(k)
 	if err := errors.Join(err1, err2); err != nil {
@@ -45,7 +47,7 @@ func TestTLS(t *testing.T) {
 	t.Parallel()
 	cert, key := filepath.Join(t.TempDir(), "tls.crt"), filepath.Join(t.TempDir(), "tls.key")
 	writeCertificate(t, cert, key)
-	r := Found(t, Options{Voters: 1})
+	r := Bootstrap(t, Options{Voters: 1})
 	n := r.Voters[0]
 	n.Stop()
 	n.StartUnready("--tls-cert", cert, "--tls-key", key)

@@ -20,7 +20,7 @@ const (
 	stepTimeout   = 5 * time.Minute
 	stopTimeout   = 30 * time.Second
 	outputMax     = 4 << 20 // bytes of one command
-	matchEvery    = 20 * time.Millisecond
+	matchInterval = 20 * time.Millisecond
 	statusUnknown = -1
 )
 
@@ -212,7 +212,7 @@ func (b *background) output() string {
 func (b *background) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	tick := time.NewTicker(matchEvery)
+	tick := time.NewTicker(matchInterval)
 	defer tick.Stop()
 	for {
 		err := matchOutput(append(append([]string(nil), b.step.Want...), anyText), b.output())

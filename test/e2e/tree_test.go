@@ -15,7 +15,7 @@ import (
 // TestTree builds two levels with the commands of docs/guides/tree.md. While the parent is dead, the child goes on. One later anchor covers the gap.
 func TestTree(t *testing.T) {
 	t.Parallel()
-	parent := FoundFederation(t, Options{Name: "acme", Voters: 1}, "eu", "ap")
+	parent := BootstrapFederation(t, Options{Name: "acme", Voters: 1}, "eu", "ap")
 	child := newFederation(t, Options{Name: "shop", Voters: 1, Federation: []string{"--open-registration"}}, "us", "af")
 	eu, us, above := parent[0], child[0], parent[0].Voters[0]
 

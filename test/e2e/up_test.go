@@ -216,7 +216,7 @@ func TestUpExplains(t *testing.T) {
 // TestJoinTeam sends a laptop's records to a team's region. The operator registers the laptop later.
 func TestJoinTeam(t *testing.T) {
 	t.Parallel()
-	team := Found(t, Options{Name: "acme", Voters: 1})
+	team := Bootstrap(t, Options{Name: "acme", Voters: 1})
 	node := team.Voters[0]
 	u := newUser(t)
 	u.up()

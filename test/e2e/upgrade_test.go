@@ -16,7 +16,7 @@ func TestUpgradeUnderLoad(t *testing.T) {
 	if old == "" {
 		t.Fatal("BIZRA_OLD is missing: run `make check-upgrade`")
 	}
-	r := Found(t, Options{Binary: old})
+	r := Bootstrap(t, Options{Binary: old})
 	var record workload.Record
 	stop := load(t, "upgrade", 4, r.Agent("first", &record, r.Voters...), r.Agent("second", &record, r.Voters...))
 	reach(t, &record, 50)

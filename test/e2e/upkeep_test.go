@@ -38,7 +38,7 @@ func getWithToken(t *testing.T, url, token string) *http.Response {
 // TestAFailedReloadKeepsNoDeletedAccess deletes bob's token and his reader key, each time beside another mistake. Ada keeps hers.
 func TestAFailedReloadKeepsNoDeletedAccess(t *testing.T) {
 	t.Parallel()
-	r := Found(t, Options{Voters: 1})
+	r := Bootstrap(t, Options{Voters: 1})
 	n := r.Voters[0]
 	secrets, lines, keys := map[string][]string{}, map[string]string{}, map[string]string{}
 	for _, name := range []string{"ada", "bob"} {
@@ -120,7 +120,7 @@ func TestWhatExpiresWarnsUnasked(t *testing.T) {
 	dir := t.TempDir()
 	cert, key, home := filepath.Join(dir, "tls.crt"), filepath.Join(dir, "tls.key"), filepath.Join(dir, "reader")
 	writeCertificate(t, cert, key)
-	r := Found(t, Options{Voters: 1})
+	r := Bootstrap(t, Options{Voters: 1})
 	r.MustBizra("federation", "invite", "--federation", filepath.Join(r.Voters[0].Home, "federation.json"), "--operator-key", r.Operator, "--out", home, "--valid", "1h")
 	n := r.Add(home)
 	n.StartUnready("--tls-cert", cert, "--tls-key", key)

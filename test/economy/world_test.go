@@ -95,7 +95,7 @@ func newWorld(cfg Config) (*world, error) {
 	w.report.Capacity = capacity
 	var err error
 	w.store = market.NewInMemory()
-	if w.market, err = market.Found(w.store, rules, 0); err != nil {
+	if w.market, err = market.Bootstrap(w.store, rules, 0); err != nil {
 		return nil, fmt.Errorf("economy: %w", err)
 	}
 	for _, o := range w.owners {

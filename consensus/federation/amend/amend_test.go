@@ -18,14 +18,14 @@ import (
 
 // world is a federation in which honest regions run the state machine and the others show each of them what they like.
 type world struct {
-	t       *testing.T
-	r       *rand.Rand
-	fed     *testfed.Federation
-	next    []*testfed.Federation // competing documents
-	honest  map[string]*testregion.Region
-	liars   []string
-	history map[string][]*fsm.Choice // of the honest regions, the oldest first
-	signers map[string]*testfed.Sender
+	t         *testing.T
+	r         *rand.Rand
+	fed       *testfed.Federation
+	next      []*testfed.Federation // competing documents
+	honest    map[string]*testregion.Region
+	byzantine []string
+	history   map[string][]*fsm.Choice // of the honest regions, the oldest first
+	signers   map[string]*testfed.Sender
 }
 
 func newWorld(t *testing.T, r *rand.Rand, regions int) *world {
@@ -36,7 +36,7 @@ func newWorld(t *testing.T, r *rand.Rand, regions int) *world {
 	names := testfed.RegionNames(regions)
 	r.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	faults := r.IntN(federation.FaultsTolerated(regions) + 1)
-	w.liars = names[:faults]
+	w.byzantine = names[:faults]
 	for _, name := range names[faults:] {
 		w.honest[name], w.signers[name] = testregion.New(t, w.fed, name), w.fed.Operator(name, testregion.Start)
 		w.record(name)
@@ -113,7 +113,7 @@ func (w *world) signed(name string, v federation.Vote) fsm.Ballot {
 // proof returns the signatures of a quorum, the liars among them, that prepared a document. It returns nil if there are too few.
 func (w *world) proof(v federation.Vote) (list []federation.Endorsement) {
 	for _, name := range testfed.RegionNames(len(w.fed.Document.Regions)) {
-		prepared := slices.Contains(w.liars, name)
+		prepared := slices.Contains(w.byzantine, name)
 		for _, c := range w.history[name] {
 			prepared = prepared || slices.ContainsFunc(c.Prepared, func(b fsm.Ballot) bool { return b.Round == v.Round && b.Digest == v.Digest && len(b.Signature) > 0 })
 		}
@@ -148,7 +148,7 @@ func (w *world) step(name string, late, stale bool) {
 		}
 		f.Choices[other] = all[at]
 	}
-	for _, liar := range w.liars {
+	for _, liar := range w.byzantine {
 		if stale || w.r.IntN(2) == 0 {
 			f.Choices[liar] = w.lie(liar)
 		}
@@ -228,7 +228,7 @@ func TestRegionsChooseOneDocument(t *testing.T) {
 					w.approve(name, w.next[0])
 				}
 			}
-			w.liars = nil
+			w.byzantine = nil
 			for turn := range 100 {
 				for _, name := range names {
 					w.step(name, turn%10 == 9, false)
@@ -249,8 +249,10 @@ func TestUnpopularProposalsAreNotRead(t *testing.T) {
 		c.Approvals = append(c.Approvals, fsm.DocumentApproval{Operator: [32]byte{byte(i)}, Digest: [32]byte{byte(i)}})
 	}
 	names, read := testfed.RegionNames(4), 0
-	f := &amend.Federation{Region: names[0], Document: fed.Document, Choices: map[string]*fsm.Choice{names[0]: {}, names[1]: c},
-		Text: func([32]byte) []byte { read++; return nil }}
+	f := &amend.Federation{
+		Region: names[0], Document: fed.Document, Choices: map[string]*fsm.Choice{names[0]: {}, names[1]: c},
+		Text: func([32]byte) []byte { read++; return nil },
+	}
 	if s := f.VoteStep(); s != nil || read > 0 {
 		t.Errorf("16 documents that one region proposed lead to the step %+v, and %d were read", s, read)
 	}
@@ -271,8 +273,10 @@ func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 	names := testfed.RegionNames(4)
 	for _, approved := range []int{3, 4} {
 		for _, differs := range []error{nil, errors.New("the copy has other entries")} {
-			f := &amend.Federation{Region: names[0], Document: fed.Document, Choices: map[string]*fsm.Choice{}, Text: func([32]byte) []byte { return next.Canonical() },
-				CheckKept: func(string, federation.Kept) error { return differs }}
+			f := &amend.Federation{
+				Region: names[0], Document: fed.Document, Choices: map[string]*fsm.Choice{}, Text: func([32]byte) []byte { return next.Canonical() },
+				CheckKept: func(string, federation.Kept) error { return differs },
+			}
 			for i, name := range names {
 				f.Choices[name] = &fsm.Choice{}
 				if i < approved {

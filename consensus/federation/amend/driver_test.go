@@ -18,10 +18,10 @@ import (
 
 // cluster has a real state machine and a driver for each region. A region's state serves as everybody's copy of its ledger.
 type cluster struct {
-	t       *testing.T
-	fed     *testfed.Federation // of the newest document
-	regions map[string]*leader
-	noCopy  map[[2]string]bool // the first region has no copy of the second
+	t        *testing.T
+	fed      *testfed.Federation // of the newest document
+	regions  map[string]*leader
+	noMirror map[[2]string]bool // the first region has no copy of the second
 }
 
 // leader is a region of one voter. It implements [amend.Raft].
@@ -50,18 +50,19 @@ func (l *leader) Attest(_ context.Context, command []byte) (*fsm.Attested, error
 }
 
 func newCluster(t *testing.T, regions int, changes ...func(*federation.Document)) *cluster {
-	c := &cluster{t: t, fed: testfed.New(regions, 1, changes...), regions: map[string]*leader{}, noCopy: map[[2]string]bool{}}
+	c := &cluster{t: t, fed: testfed.New(regions, 1, changes...), regions: map[string]*leader{}, noMirror: map[[2]string]bool{}}
 	for _, name := range testfed.RegionNames(regions) {
 		r := testregion.New(t, c.fed, name)
 		read := func(region string, read func(*fsm.View) error) error {
-			if c.noCopy[[2]string{name, region}] {
+			if c.noMirror[[2]string{name, region}] {
 				return errors.New("no copy")
 			}
 			return fsm.WithView(c.regions[region].Machine, read)
 		}
 		c.regions[name] = &leader{Region: r, driver: &amend.Driver{
 			Ledgers:   amend.Ledgers{Region: name, Document: r.Machine.InForce, Read: read},
-			CosignKey: func() (pci.Signer, error) { return c.fed.Cosign[name], nil }, Log: slog.New(slog.DiscardHandler)}}
+			CosignKey: func() (pci.Signer, error) { return c.fed.Cosign[name], nil }, Log: slog.New(slog.DiscardHandler),
+		}}
 	}
 	return c
 }
@@ -137,8 +138,8 @@ func TestDriversRemoveARegion(t *testing.T) {
 	}
 }
 
-// TestFoundingAtALaterVersion: the operators amended the document before they started any region, so no ledger has the previous version.
-func TestFoundingAtALaterVersion(t *testing.T) {
+// TestBootstrapAtALaterVersion: the operators amended the document before they started any region, so no ledger has the previous version.
+func TestBootstrapAtALaterVersion(t *testing.T) {
 	for _, tc := range []struct {
 		name       string
 		generation int64    // of region d
@@ -152,7 +153,7 @@ func TestFoundingAtALaterVersion(t *testing.T) {
 	} {
 		c := newCluster(t, 4, testfed.Later(2), func(d *federation.Document) { d.Regions[3].Generation = tc.generation })
 		for _, name := range tc.silent {
-			c.regions[name].offline, c.noCopy[[2]string{"a", name}] = true, true
+			c.regions[name].offline, c.noMirror[[2]string{"a", name}] = true, true
 		}
 		c.settle()
 		if refusal := c.vote("a", testfed.Fork(40, 40, ""), 19); refusal != tc.want {
@@ -163,8 +164,8 @@ func TestFoundingAtALaterVersion(t *testing.T) {
 
 func removeFifth(d *federation.Document) { d.Regions = d.Regions[:4] }
 
-// liarDecidesRemoval makes the liar d show the decision to remove e. Afterwards, d and e are offline.
-func liarDecidesRemoval(t *testing.T, c *cluster) *testfed.Federation {
+// byzantineDecidesRemoval makes the liar d show the decision to remove e. Afterwards, d and e are offline.
+func byzantineDecidesRemoval(t *testing.T, c *cluster) *testfed.Federation {
 	t.Helper()
 	liar, leaver := c.regions["d"], c.regions["e"]
 	next := c.approve(removeFifth)
@@ -177,12 +178,12 @@ func liarDecidesRemoval(t *testing.T, c *cluster) *testfed.Federation {
 	return next
 }
 
-// TestLiarWithholdsItsReportWhileARegionLeaves: the liar d shows the decision, but never reports. The honest region e is slow, and
+// TestByzantineRegionWithholdsItsReportWhileARegionLeaves: the liar d shows the decision, but never reports. The honest region e is slow, and
 // nobody follows its ledger once it is removed. The three honest regions that stay must manage alone.
-func TestLiarWithholdsItsReportWhileARegionLeaves(t *testing.T) {
+func TestByzantineRegionWithholdsItsReportWhileARegionLeaves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5)
-		next := liarDecidesRemoval(t, c)
+		next := byzantineDecidesRemoval(t, c)
 		c.settle()
 		<-time.After(time.Hour) // in virtual time: the result must not depend on a timeout
 		c.adopt(next)
@@ -191,13 +192,13 @@ func TestLiarWithholdsItsReportWhileARegionLeaves(t *testing.T) {
 	})
 }
 
-// TestLiarShowsTheDecisionOnlyToTheLeaver: a region cannot adopt its own removal, so the others cannot learn of the decision from it.
+// TestByzantineRegionShowsTheDecisionOnlyToTheLeaver: a region cannot adopt its own removal, so the others cannot learn of the decision from it.
 // They need its signed commit.
-func TestLiarShowsTheDecisionOnlyToTheLeaver(t *testing.T) {
+func TestByzantineRegionShowsTheDecisionOnlyToTheLeaver(t *testing.T) {
 	c := newCluster(t, 5)
-	next := liarDecidesRemoval(t, c)
+	next := byzantineDecidesRemoval(t, c)
 	for _, name := range []string{"a", "b", "c"} {
-		c.noCopy[[2]string{name, "d"}] = true
+		c.noMirror[[2]string{name, "d"}] = true
 	}
 	leaver := c.regions["e"]
 	leaver.offline = false
@@ -222,7 +223,7 @@ func TestUnreadableStateIsNotAMissingDocument(t *testing.T) {
 	if _, err := ledgers.DocumentText([32]byte{1}); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("an unknown document: %v, want %v", err, fsm.ErrNotFound)
 	}
-	c.noCopy[[2]string{"a", "a"}] = true
+	c.noMirror[[2]string{"a", "a"}] = true
 	if _, err := ledgers.DocumentText([32]byte{1}); err == nil || errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("with a state that cannot be read: %v, want the error of the read", err)
 	}

@@ -22,8 +22,10 @@ func (c *cluster) vote(region string, of ledger.View, size int64) fsm.RefusalRea
 	c.t.Helper()
 	doc := c.fed.Document
 	root, err1 := of.Root(size)
-	note, err2 := checkpoint.Sign(&checkpoint.Checkpoint{Origin: doc.Origin("b"), Size: size, Root: root, TimeMillis: testregion.Start,
-		Document: doc.Version, DocumentDigest: doc.Digest()}, c.fed.LogKeys["b"])
+	note, err2 := checkpoint.Sign(&checkpoint.Checkpoint{
+		Origin: doc.Origin("b"), Size: size, Root: root, TimeMillis: testregion.Start,
+		Document: doc.Version, DocumentDigest: doc.Digest(),
+	}, c.fed.LogKeys["b"])
 	if err1 != nil || err2 != nil {
 		c.t.Fatal(err1, err2)
 	}
@@ -95,7 +97,7 @@ func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 	for _, l := range c.regions {
 		l.adoptsUpTo = 0
 	}
-	c.noCopy[[2]string{"a", "d"}] = true // so a has no more reports than it needs
+	c.noMirror[[2]string{"a", "d"}] = true // so a has no more reports than it needs
 	c.adopt(next)
 	if refusal := c.vote("a", other, 30); refusal != fsm.RefusedTaken {
 		t.Errorf("region a votes for a ledger that contradicts a certificate: refusal %q, want %q", refusal, fsm.RefusedTaken)
@@ -111,8 +113,10 @@ func TestFormerVoterCannotForgeAReport(t *testing.T) {
 	c.mustVote("c", certified, 19)
 	c.mustVote("d", certified, 19)
 	thief := &leader{Region: testregion.New(t, c.fed, "c")}
-	thief.driver = &amend.Driver{Ledgers: c.regions["c"].driver.Ledgers, Log: slog.New(slog.DiscardHandler),
-		CosignKey: func() (pci.Signer, error) { return testfed.Key("former cosign key"), nil }}
+	thief.driver = &amend.Driver{
+		Ledgers: c.regions["c"].driver.Ledgers, Log: slog.New(slog.DiscardHandler),
+		CosignKey: func() (pci.Signer, error) { return testfed.Key("former cosign key"), nil },
+	}
 	a := c.regions["a"]
 	a.offline = true
 	c.changeThreshold(0.96)
@@ -127,7 +131,7 @@ func TestFormerVoterCannotForgeAReport(t *testing.T) {
 			return read(region, f)
 		}
 	}
-	c.noCopy[[2]string{"a", "d"}] = true
+	c.noMirror[[2]string{"a", "d"}] = true
 	for _, l := range []*leader{thief, thief, a, a, a} { // adopt, report, take over
 		l.driver.Poll(t.Context(), l)
 	}
@@ -137,21 +141,21 @@ func TestFormerVoterCannotForgeAReport(t *testing.T) {
 	if c.vote("a", other, 30) == "" {
 		t.Fatal("region a votes for a ledger that contradicts a certificate")
 	}
-	clear(c.noCopy)
+	clear(c.noMirror)
 	a.driver.Poll(t.Context(), a)
 	c.mustVote("a", certified, 30)
 }
 
-// TestHonestOriginIsPendingOnlyWhileTheCopyLags: the regions voted for many different checkpoints of an honest origin, and
+// TestHonestOriginIsPendingOnlyWhileTheMirrorLags: the regions voted for many different checkpoints of an honest origin, and
 // region a has no copy of its ledger.
-func TestHonestOriginIsPendingOnlyWhileTheCopyLags(t *testing.T) {
+func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 	c := newCluster(t, 10)
 	b, operator := c.regions["b"], c.fed.Operator("b", testregion.Start)
 	for _, name := range []string{"a", "c", "d", "e", "f", "g", "h", "i", "j"} {
 		b.Accept(operator.Register("b", c.fed.Agent("agent-"+name, b.Now)))
 		c.mustVote(name, b.View().Ledger(), b.Machine.Size())
 	}
-	c.noCopy[[2]string{"a", "b"}] = true
+	c.noMirror[[2]string{"a", "b"}] = true
 	for _, least := range []float64{0.96, 0.97} {
 		c.changeThreshold(least)
 		if refusal := c.vote("a", b.View().Ledger(), b.Machine.Size()); refusal != fsm.RefusedLocks {
@@ -162,7 +166,7 @@ func TestHonestOriginIsPendingOnlyWhileTheCopyLags(t *testing.T) {
 			t.Errorf("without a copy, region a counts %d pending origins, want 1", got)
 		}
 	}
-	clear(c.noCopy)
+	clear(c.noMirror)
 	c.settle()
 	c.mustVote("a", b.View().Ledger(), b.Machine.Size())
 	if got := c.regions["a"].driver.Pending(); got != 0 {

@@ -86,7 +86,7 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 	return nil, err
 }
 
-var errCopyShort = errors.New("the copy has fewer entries")
+var errMirrorShort = errors.New("the copy has fewer entries")
 
 // CheckKept returns an error if a region's ledger does not begin with k. k is the prefix that a proposed document says the region
 // keeps in its new generation.
@@ -96,7 +96,7 @@ var errCopyShort = errors.New("the copy has fewer entries")
 func (l Ledgers) CheckKept(region string, k federation.Kept) error {
 	compare := func(v *fsm.View) (err error) {
 		if size, err := v.Ledger().Size(); err != nil || size < k.Entries {
-			return errors.Join(errCopyShort, err)
+			return errors.Join(errMirrorShort, err)
 		}
 		same, err := fsm.Keeps(k, v.Ledger())
 		if err == nil && !same {
@@ -104,7 +104,7 @@ func (l Ledgers) CheckKept(region string, k federation.Kept) error {
 		}
 		return err
 	}
-	if err := l.Read(region, compare); region == l.Region || !errors.Is(err, errCopyShort) {
+	if err := l.Read(region, compare); region == l.Region || !errors.Is(err, errMirrorShort) {
 		return err
 	}
 	lock, err := query(l, l.Region, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock(region) })

@@ -24,8 +24,8 @@ func note(t *testing.T, fed *testfed.Federation, signer string, size int64, fork
 	return signed
 }
 
-// copyOf returns the function inCopy for a copy that has the first size entries of a fork.
-func copyOf(fork byte, size int64) func(*checkpoint.Checkpoint) bool {
+// mirrorOf returns the function inCopy for a copy that has the first size entries of a fork.
+func mirrorOf(fork byte, size int64) func(*checkpoint.Checkpoint) bool {
 	return func(c *checkpoint.Checkpoint) bool { return c.Root[0] == fork && c.Size <= size }
 }
 
@@ -69,7 +69,7 @@ func TestLocksOnAnOrigin(t *testing.T) {
 		{"a liar calls the origin pending", 9, []fsm.LockReport{pending(locks()), locks(7), locks(9)}, []int64{9}},
 		{"only one report has the older locks", 9, []fsm.LockReport{pending(locks(8)), pending(locks(7)), locks(9)}, nil},
 	} {
-		notes, ok := handoverWith(fed, c.reports...).locksOn("b", copyOf(1, c.copied))
+		notes, ok := handoverWith(fed, c.reports...).locksOn("b", mirrorOf(1, c.copied))
 		if ok != (c.want != nil) || !slices.EqualFunc(notes, locks(c.want...).Notes, slices.Equal) {
 			t.Errorf("%s: finished: %v, with the locks %s; want the sizes %d", c.name, ok, notes, c.want)
 		}
@@ -95,7 +95,7 @@ func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
 			}
 		}
 		known := rapid.Permutation(reports).Draw(rt, "order")[:rapid.IntRange(7, regions).Draw(rt, "known")]
-		notes, ok := handoverWith(fed, known...).locksOn("b", copyOf(rapid.ByteRange(1, 2).Draw(rt, "fork"), rapid.Int64Range(0, 8).Draw(rt, "copied")))
+		notes, ok := handoverWith(fed, known...).locksOn("b", mirrorOf(rapid.ByteRange(1, 2).Draw(rt, "fork"), rapid.Int64Range(0, 8).Draw(rt, "copied")))
 		covered := slices.ContainsFunc(notes, func(note []byte) bool {
 			c, err := fsm.UnverifiedCheckpoint(note)
 			return err == nil && c.Root[0] == 1 && c.Size >= certified

@@ -107,13 +107,13 @@ type Config struct {
 
 // Relay connects a region with its parent. Its methods are safe for concurrent use.
 type Relay struct {
-	cfg      Config
-	clients  []*client.Client
-	server   *p2p.Server
-	failed   prometheus.Counter
-	task     periodic.Task
-	cancel   context.CancelFunc
-	standing atomic.Pointer[Standing] // nil until a node without URLs has learned it
+	cfg     Config
+	clients []*client.Client
+	server  *p2p.Server
+	failed  prometheus.Counter
+	task    periodic.Task
+	cancel  context.CancelFunc
+	status  atomic.Pointer[Status] // nil until a node without URLs has learned it
 
 	writing chan struct{} // held while the standing is fetched or changed
 	fetched time.Time     // under writing
@@ -139,7 +139,7 @@ func Start(cfg Config) (*Relay, error) {
 	r.registerMetrics()
 	if len(clients) > 0 {
 		r.at = rand.IntN(len(clients)) //nolint:gosec // spreads the children over the parent's nodes
-		r.standing.Store(&Standing{Parent: &wire.ParentStatus{URLs: cfg.Parent.URLs, Name: cfg.Parent.Name}})
+		r.status.Store(&Status{Parent: &wire.ParentStatus{URLs: cfg.Parent.URLs, Name: cfg.Parent.Name}})
 		r.task.Start(periodic.Jitter(cfg.Parent.Interval/10), func() time.Duration { return r.step(ctx) })
 	}
 	r.server = r.serve()
@@ -148,7 +148,7 @@ func Start(cfg Config) (*Relay, error) {
 
 func (r *Relay) registerMetrics() {
 	s := instrument.New(r.cfg.Metrics, "bizra", nil)
-	status := func() *wire.ParentStatus { return cmp.Or(r.Status(), &wire.ParentStatus{}) }
+	status := func() *wire.ParentStatus { return cmp.Or(r.ParentStatus(), &wire.ParentStatus{}) }
 	s.Flag("tree_has_parent", "1 if this node has the option --parent.", func() bool { return len(r.clients) > 0 })
 	s.GaugeFunc("tree_anchored_entries", "Entries that the last anchor in the parent covers.", func() float64 { return float64(cmp.Or(status().Anchor, &wire.Anchor{}).Size) })
 	s.GaugeFunc("tree_root_entries", "Entries that have reached the root of the tree.", func() float64 { return float64(status().RootSize) })
@@ -171,7 +171,7 @@ func (r *Relay) step(ctx context.Context) time.Duration {
 	if !r.cfg.Leading() {
 		r.conn, r.failures = nil, 0
 		if isDue(&r.due.fetch, interval) { // so that the next leader has the chain even if the parent is down
-			_, _ = r.Standing(ctx) // fails only without URLs
+			_, _ = r.Status(ctx) // fails only without URLs
 		}
 		return interval / 10
 	}
@@ -194,7 +194,7 @@ func (r *Relay) step(ctx context.Context) time.Duration {
 func (r *Relay) tryAll(ctx context.Context) (err error) {
 	for range r.clients {
 		if err = r.lead(ctx); err == nil {
-			r.update(func(s *Standing) { s.Parent.Error = "" })
+			r.update(func(s *Status) { s.Parent.Error = "" })
 			return nil
 		}
 		r.conn, r.at = nil, (r.at+1)%len(r.clients)
@@ -212,7 +212,7 @@ func (r *Relay) report(err error) {
 	if !errors.Is(err, errRefused) {
 		kind, text = "failed", text+"; the region tries again by itself: check --parent and the parent's nodes"
 	}
-	r.update(func(s *Standing) { s.Parent.Error = text })
+	r.update(func(s *Status) { s.Parent.Error = text })
 	if kind != r.logged {
 		r.logged = kind
 		r.cfg.Log.Warn("the region's certificates are not anchored in the parent", "cause", text)

@@ -116,7 +116,7 @@ func (r *Relay) connect(ctx context.Context, doc *federation.Document) error {
 		return err
 	}
 	c.Client, r.conn = r.clients[r.at].WithToken(token), c
-	r.update(func(s *Standing) { s.Parent.Origin = origin })
+	r.update(func(s *Status) { s.Parent.Origin = origin })
 	link, err := r.ask(ctx, client.LinkQuery{})
 	if link.Document > 0 && link.Document < doc.Version {
 		if err := r.adopt(ctx, link.Document); err != nil {
@@ -165,7 +165,7 @@ func (r *Relay) ask(ctx context.Context, q client.LinkQuery) (*wire.Link, error)
 
 // poll asks for the chain of a pending anchor. Only this request names them, so a false index cannot make [Relay.connect] fail.
 func (r *Relay) poll(ctx context.Context) error {
-	q := client.LinkQuery{Have: r.Status().RootSize, Stale: true}
+	q := client.LinkQuery{Have: r.ParentStatus().RootSize, Stale: true}
 	for _, a := range r.pending {
 		q.Pending = append(q.Pending, a.Index)
 	}
@@ -181,7 +181,7 @@ func (r *Relay) keep(chain []byte) (err error) {
 	if len(chain) == 0 {
 		return nil
 	}
-	r.update(func(s *Standing) {
+	r.update(func(s *Status) {
 		before := s.Parent.RootSize
 		if err = r.accept(s, chain); err != nil {
 			err = fmt.Errorf("%w: %w", errChain, err)
@@ -266,8 +266,8 @@ func (r *Relay) setLast(a wire.Anchor) {
 	if r.conn.last = a; a.Size == 0 {
 		return
 	}
-	r.update(func(s *Standing) { s.Parent.Anchor = &a })
-	if a.Size > r.Status().RootSize && !slices.ContainsFunc(r.pending, func(p wire.Anchor) bool { return p.Index == a.Index }) {
+	r.update(func(s *Status) { s.Parent.Anchor = &a })
+	if a.Size > r.ParentStatus().RootSize && !slices.ContainsFunc(r.pending, func(p wire.Anchor) bool { return p.Index == a.Index }) {
 		r.pending = append(r.pending[:min(len(r.pending), wire.PendingAnchorsMax-1)], a)
 	}
 }

@@ -83,11 +83,13 @@ func (d *dialogue) run(f []string) {
 		d.w = newWorld(d.t, d.number(arg(f, "regions"), 4), d.number(arg(f, "voters"), 1))
 		return
 	}
-	commands := map[string]func(f []string){"grow": d.grow, "seal": d.seal, "sync": d.sync, "follow": d.follow, "deliver": d.deliver, "drop": d.drop,
+	commands := map[string]func(f []string){
+		"grow": d.grow, "seal": d.seal, "sync": d.sync, "follow": d.follow, "deliver": d.deliver, "drop": d.drop,
 		"commit": d.commit, "lose": d.lose, "apply": d.apply, "crash": d.crash, "start": d.start, "leader": d.leader, "tick": d.tick,
 		"exchange": d.exchange, "settle": d.settle, "fork": d.fork, "rewrite": d.rewrite, "lie": d.lie, "serve": d.serve, "restore": d.restore,
 		"replay": d.replay, "retired": d.retired, "locks": d.locks, "status": d.status, "garbage": d.garbage, "offer": d.offer, "ahead": d.ahead,
-		"repropose": d.repropose, "oldvote": d.oldVote, "colluders": d.colluders, "certificates": d.certificates}
+		"repropose": d.repropose, "oldvote": d.oldVote, "colluders": d.colluders, "certificates": d.certificates,
+	}
 	run, ok := commands[f[0]]
 	if !ok {
 		d.t.Fatalf("command %q is not known", f[0])
@@ -316,7 +318,7 @@ func (d *dialogue) restore(f []string) {
 	d.w.check(err)
 	d.w.check(fsm.Check(d.t.Context(), st, fsm.Config{Region: to.zone.name}, func(string, int64, int64) {}))
 	to.crash()
-	to.st, to.copies = st, map[string]*replica{}
+	to.st, to.mirrors = st, map[string]*replica{}
 	to.start()
 }
 

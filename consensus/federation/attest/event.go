@@ -11,9 +11,9 @@ import (
 type Views interface {
 	// Own passes the state that this region has applied. It returns the error of fn unchanged.
 	Own(fn func(*fsm.View) error) error
-	// Copy passes this node's re-executed copy of another region's ledger. If there is none at the moment, fn is not called. An error of fn
+	// Mirror passes this node's re-executed copy of another region's ledger. If there is none at the moment, fn is not called. An error of fn
 	// means that the copy is damaged, which does not affect the other regions: the implementation should repair the copy and return nil.
-	Copy(origin string, fn func(*fsm.View) error) error
+	Mirror(origin string, fn func(*fsm.View) error) error
 }
 
 // ErrUnsigned is returned, wrapped, by a [RegionSigner] that does not have the signature yet. It may be signing, or its keys may be

@@ -85,7 +85,7 @@ func contradiction(all []signed) *checkpoint.Evidence {
 // rewritten finds a checkpoint that is not in the executed ledger, and a larger one that is. The ledger proves that the second does not
 // extend the first.
 func (m *Machine) rewritten(r *region, sorted []signed) (e *checkpoint.Evidence, err error) {
-	err = m.readCopy(r, func(v *fsm.View) error {
+	err = m.readMirror(r, func(v *fsm.View) error {
 		size, err := v.Ledger().Size()
 		if err != nil {
 			return err
@@ -185,7 +185,7 @@ func (m *Machine) verdict(r *region, c *checkpoint.Checkpoint) (is verdict, err 
 	if c.Size == 0 {
 		return unknown, nil
 	}
-	err = m.readCopy(r, func(v *fsm.View) error {
+	err = m.readMirror(r, func(v *fsm.View) error {
 		same, err := sameRoot(v, c)
 		switch {
 		case errors.Is(err, ledger.ErrOutOfRange):

@@ -37,8 +37,10 @@ func (m *Machine) exchanged(name string, x *Exchange) error {
 	r.knowsSize = x.Certified
 	r.knowsEvidence = slices.Clone(x.Evidence)
 	r.lacks = false
-	left := map[Kind]int{KindCheckpoint: fsm.UncertifiedSealsMax, KindCosignature: fsm.LockNotesMax, KindCertificate: 2, KindRefusal: 1,
-		KindEvidence: ExchangeMessagesMax}
+	left := map[Kind]int{
+		KindCheckpoint: fsm.UncertifiedSealsMax, KindCosignature: fsm.LockNotesMax, KindCertificate: 2, KindRefusal: 1,
+		KindEvidence: ExchangeMessagesMax,
+	}
 	for _, data := range x.Messages {
 		if s, err := DecodeMessage(data); err == nil {
 			if left[s.Kind] == 0 {
@@ -61,7 +63,7 @@ func (m *Machine) exchanged(name string, x *Exchange) error {
 // Exchange returns what a region may lack. It is the request of an exchange, and the response once the request was passed to
 // [Machine.Step]. An error has the same meaning as there.
 func (m *Machine) Exchange(name string) (*Exchange, error) {
-	x := &Exchange{Version: exchangeVersion, Region: m.cfg.Region, Document: m.cfg.Document.Version, Evidence: m.liars()}
+	x := &Exchange{Version: exchangeVersion, Region: m.cfg.Region, Document: m.cfg.Document.Version, Evidence: m.byzantineRegions()}
 	r, ok := m.regions[name]
 	if !ok || r.self {
 		return x, nil

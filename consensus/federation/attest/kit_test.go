@@ -77,7 +77,7 @@ type node struct {
 	m       *fsm.Machine
 	att     *attest.Machine // nil while it is down
 	applied int
-	copies  map[string]*replica
+	mirrors map[string]*replica
 }
 
 // replica is a copy of another region's ledger.
@@ -90,14 +90,16 @@ type replica struct {
 func newWorld(t testing.TB, regions, voters int, pending ...string) *world {
 	t.Helper()
 	fed := testfed.New(regions, voters, testfed.Open, testfed.Later(2))
-	w := &world{t: t, fed: fed, now: start, regions: map[string]*zone{}, nodes: map[string]*node{}, certs: map[string][][]byte{}, notes: map[string][]byte{},
+	w := &world{
+		t: t, fed: fed, now: start, regions: map[string]*zone{}, nodes: map[string]*node{}, certs: map[string][][]byte{}, notes: map[string][]byte{},
 		lines: map[string]map[string][]byte{}, votes: map[string][]byte{}, worked: map[string]bool{}, stats: map[string]int{}, sources: map[*fsm.Machine]*ledgerSource{},
-		opened: map[openedKey]*attest.Statement{}, assembled: map[string]bool{}}
+		opened: map[openedKey]*attest.Statement{}, assembled: map[string]bool{},
+	}
 	for _, r := range fed.Document.Regions {
 		z := &zone{name: r.Name, leader: -1, agent: fed.Agent("agent-"+r.Name, start), forks: map[string]*ledgerSource{}}
 		w.regions[r.Name] = z
 		for i := range voters {
-			n := &node{w: w, zone: z, id: fmt.Sprintf("%s-%d", r.Name, i+1), st: store.NewMemory(), copies: map[string]*replica{}}
+			n := &node{w: w, zone: z, id: fmt.Sprintf("%s-%d", r.Name, i+1), st: store.NewMemory(), mirrors: map[string]*replica{}}
 			w.nodes[n.id] = n
 			z.nodes = append(z.nodes, n)
 		}
@@ -165,8 +167,10 @@ func (n *node) start() {
 	n.applied = int(index)
 	n.att = nil
 	n.apply()
-	n.att, err = attest.New(attest.Config{Region: n.zone.name, Document: w.fed.Document, Views: n, Open: w.open,
-		Signer: attest.NewKeys(n.zone.name, w.fed.LogKeys[n.zone.name], w.fed.Cosign[n.zone.name])}, w.now)
+	n.att, err = attest.New(attest.Config{
+		Region: n.zone.name, Document: w.fed.Document, Views: n, Open: w.open,
+		Signer: attest.NewKeys(n.zone.name, w.fed.LogKeys[n.zone.name], w.fed.Cosign[n.zone.name]),
+	}, w.now)
 	w.check(err)
 	n.agree()
 }
@@ -188,9 +192,9 @@ func (n *node) leads() bool {
 // Own implements attest.Views.
 func (n *node) Own(fn func(*fsm.View) error) error { return lend(n.m, fn) }
 
-// Copy implements attest.Views.
-func (n *node) Copy(origin string, fn func(*fsm.View) error) error {
-	c, ok := n.copies[origin]
+// Mirror implements attest.Views.
+func (n *node) Mirror(origin string, fn func(*fsm.View) error) error {
+	c, ok := n.mirrors[origin]
 	if !ok {
 		return nil
 	}

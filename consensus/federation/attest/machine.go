@@ -468,7 +468,7 @@ func (m *Machine) encodeEvidence(r *region) []byte {
 	return EncodeEvidence(m.cfg.Document.Version, r.name, r.evidence)
 }
 
-func (m *Machine) liars() []string {
+func (m *Machine) byzantineRegions() []string {
 	var names []string
 	for _, name := range m.names {
 		if m.regions[name].evidence != nil {

@@ -279,15 +279,17 @@ var errLostKey = errors.New("the key is lost")
 
 func (lostKey) Refuse(attest.Refusal) ([]byte, error) { return nil, errLostKey }
 
-// TestKeyThatFailsIsNoFaultOfTheCopy: a failure to sign is not reported as an error of the copy that is open at that time.
-func TestKeyThatFailsIsNoFaultOfTheCopy(t *testing.T) {
+// TestKeyThatFailsIsNoFaultOfTheMirror: a failure to sign is not reported as an error of the copy that is open at that time.
+func TestKeyThatFailsIsNoFaultOfTheMirror(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	z, b := w.regions["a"], w.nodes["b-1"]
 	z.sealed(w, 1)
 	b.follow("a")
 	var faults []error
-	m, err := attest.New(attest.Config{Region: "b", Document: w.fed.Document, Views: watched{b, &faults},
-		Signer: lostKey{attest.NewKeys("b", w.fed.LogKeys["b"], w.fed.Cosign["b"])}}, w.now)
+	m, err := attest.New(attest.Config{
+		Region: "b", Document: w.fed.Document, Views: watched{b, &faults},
+		Signer: lostKey{attest.NewKeys("b", w.fed.LogKeys["b"], w.fed.Cosign["b"])},
+	}, w.now)
 	w.check(err)
 	_, err = m.Step(w.now, attest.Leading{Leading: true})
 	w.check(err)
@@ -307,8 +309,8 @@ type watched struct {
 	faults *[]error
 }
 
-func (v watched) Copy(origin string, fn func(*fsm.View) error) error {
-	return v.Views.Copy(origin, func(view *fsm.View) error {
+func (v watched) Mirror(origin string, fn func(*fsm.View) error) error {
+	return v.Views.Mirror(origin, func(view *fsm.View) error {
 		err := fn(view)
 		if err != nil {
 			*v.faults = append(*v.faults, err)
@@ -321,8 +323,15 @@ func (v watched) Copy(origin string, fn func(*fsm.View) error) error {
 func TestUnknownRegionsInEvents(t *testing.T) {
 	w := newWorld(t, 4, 1)
 	b := w.nodes["b-1"]
-	for _, ev := range []attest.Event{attest.Executed{Origin: "z"}, attest.Executed{Origin: "b"}, attest.Diverged{Origin: "z"}, attest.Diverged{Origin: "b"},
-		attest.Exchanged{Region: "z", Exchange: &attest.Exchange{Version: 1}}, attest.Exchanged{Region: "a"}, attest.Applied{Result: fsm.Attested{Origin: "z"}}} {
+	for _, ev := range []attest.Event{
+		attest.Executed{Origin: "z"},
+		attest.Executed{Origin: "b"},
+		attest.Diverged{Origin: "z"},
+		attest.Diverged{Origin: "b"},
+		attest.Exchanged{Region: "z", Exchange: &attest.Exchange{Version: 1}},
+		attest.Exchanged{Region: "a"},
+		attest.Applied{Result: fsm.Attested{Origin: "z"}},
+	} {
 		if out, err := b.att.Step(w.now, ev); err != nil || len(out) != 0 {
 			t.Errorf("%T: %v, %v", ev, out, err)
 		}

@@ -15,15 +15,15 @@ import (
 // chance runs a world at random: first a phase with faults, then one in which the network heals.
 type chance struct {
 	*world
-	r     *rand.Rand
-	liars []string // the first lies as an origin; all cosign whatever they see
-	forks int
-	split bool // each sees only the ledger that it is shown, and no certificate or evidence
+	r         *rand.Rand
+	byzantine []string // the first lies as an origin; all cosign whatever they see
+	forks     int
+	split     bool // each sees only the ledger that it is shown, and no certificate or evidence
 }
 
 func newChance(t *testing.T, seed uint64, regions, voters int, liars ...string) *chance {
 	t.Helper()
-	c := &chance{world: newWorld(t, regions, voters), r: rand.New(rand.NewPCG(seed, 1)), liars: liars}
+	c := &chance{world: newWorld(t, regions, voters), r: rand.New(rand.NewPCG(seed, 1)), byzantine: liars}
 	c.blind = liars
 	return c
 }
@@ -42,7 +42,7 @@ func (c *chance) trouble(steps int) {
 		case roll < 12:
 			c.growAndSeal(c.zone())
 		case roll < 22:
-			c.lieAbout(c.regions[c.liars[0]])
+			c.lieAbout(c.regions[c.byzantine[0]])
 		case roll < 42:
 			c.deliver(func(p packet) bool { return c.r.IntN(3) > 0 && !c.hidden(p) })
 		case roll < 48:
@@ -107,14 +107,14 @@ func (c *chance) raft(z *zone) {
 func (c *chance) hidden(p packet) bool {
 	s, err := c.open(p.data, c.fed.Document)
 	c.check(err)
-	z := c.regions[c.liars[0]]
+	z := c.regions[c.byzantine[0]]
 	if !c.split || s.Origin != z.name || p.to[:1] == z.name {
 		return false
 	}
 	if s.Kind != attest.KindCheckpoint {
 		return true
 	}
-	shown := c.nodes[p.to].copies[z.name]
+	shown := c.nodes[p.to].mirrors[z.name]
 	if shown == nil {
 		return true
 	}
@@ -161,7 +161,7 @@ func (c *chance) lieAbout(z *zone) {
 			said.State[0]++ // nobody's execution gives that
 		}
 		c.lie(z, said)
-		if n := c.node(); n.zone != z && n.up() && !(c.split && n.id != "b-1") && (n.copies[z.name] == nil || n.copies[z.name].source != name) {
+		if n := c.node(); n.zone != z && n.up() && !(c.split && n.id != "b-1") && (n.mirrors[z.name] == nil || n.mirrors[z.name].source != name) {
 			n.shown(z, name)
 		}
 		return
@@ -215,7 +215,7 @@ func (c *chance) signedTwice() (found []string) {
 		at, err := checkpoint.ParseBody([]byte(body))
 		c.check(err)
 		for region := range lines {
-			if slices.Contains(c.liars, region) {
+			if slices.Contains(c.byzantine, region) {
 				continue
 			}
 			for _, other := range byRegion[region] {
@@ -233,7 +233,7 @@ func (c *chance) signedTwice() (found []string) {
 func (c *chance) attested() {
 	c.t.Helper()
 	for _, name := range c.names() {
-		if slices.Contains(c.liars, name) {
+		if slices.Contains(c.byzantine, name) {
 			continue
 		}
 		for _, n := range c.regions[name].nodes {

@@ -110,15 +110,15 @@ func (m *Machine) vote(r *region) error {
 			return err
 		}
 	}
-	return m.readCopy(r, func(v *fsm.View) error { return m.voteByCopy(r, v) })
+	return m.readMirror(r, func(v *fsm.View) error { return m.voteByMirror(r, v) })
 }
 
-// readCopy reads the ledger of any region, including this one.
-func (m *Machine) readCopy(r *region, f func(v *fsm.View) error) error {
+// readMirror reads the ledger of any region, including this one.
+func (m *Machine) readMirror(r *region, f func(v *fsm.View) error) error {
 	if r.self {
 		return m.read(f)
 	}
-	if err := m.cfg.Views.Copy(r.name, f); err != nil {
+	if err := m.cfg.Views.Mirror(r.name, f); err != nil {
 		return fmt.Errorf("read the ledger of region %q: %w", r.name, err)
 	}
 	return nil
@@ -132,9 +132,9 @@ func (m *Machine) recordEvidence(r *region) {
 	m.emit(Propose{Command: fsm.EncodeEvidence(r.name, r.evidence), Statement: fsm.StatedEvidence, Origin: r.name})
 }
 
-// voteByCopy finds the next seal to vote for in the copy, and its checkpoint. Votes are cast in order, so that each seal can be
+// voteByMirror finds the next seal to vote for in the copy, and its checkpoint. Votes are cast in order, so that each seal can be
 // certified.
-func (m *Machine) voteByCopy(r *region, v *fsm.View) error {
+func (m *Machine) voteByMirror(r *region, v *fsm.View) error {
 	executed, err := v.Ledger().Size()
 	if err != nil {
 		return err

@@ -34,7 +34,7 @@ import (
 const (
 	// Max is the largest number of witnesses.
 	Max            = 16
-	askEvery       = time.Second
+	askInterval    = time.Second
 	pauseMax       = time.Minute // between attempts after failures
 	requestTimeout = 10 * time.Second
 	answerBytesMax = 4 << 10
@@ -70,8 +70,10 @@ func NewClient(list []Config, state fsm.ViewOpener, log *slog.Logger) (*Client, 
 	if len(list) > Max {
 		return nil, fmt.Errorf("%d witnesses: at most %d", len(list), Max)
 	}
-	w := &Client{state: state, log: log, http: &http.Client{Timeout: requestTimeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}}
+	w := &Client{state: state, log: log, http: &http.Client{
+		Timeout:       requestTimeout,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}}
 	for _, x := range list {
 		v, err := torchwood.NewCosignatureVerifier(x.Key)
 		if err != nil {
@@ -108,7 +110,7 @@ func (w *Client) Run(ctx context.Context) {
 }
 
 func (w *Client) keepAsking(ctx context.Context, x *witness) {
-	pause, last := askEvery, ""
+	pause, last := askInterval, ""
 	for ctx.Err() == nil {
 		err := w.ask(ctx, x)
 		if ctx.Err() != nil {
@@ -116,7 +118,7 @@ func (w *Client) keepAsking(ctx context.Context, x *witness) {
 		}
 		pause = min(2*pause, pauseMax)
 		if err == nil {
-			pause, last = askEvery, ""
+			pause, last = askInterval, ""
 		} else if err.Error() != last {
 			last = err.Error()
 			w.log.Warn("an outside witness does not cosign", "witness", x.verifier.Name(), "cause", err)

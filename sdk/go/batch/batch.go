@@ -255,14 +255,14 @@ func (b *Batch) settle(session string, results []client.ProofResult) {
 	var undecided *client.ProofResult // of the first step that the region did not decide
 	for _, s := range b.chains[session].Take(results, time.Now()) {
 		switch it := s.ID; {
-		case s.Fate == client.Undecided && !s.Follows:
+		case s.Status == client.Undecided && !s.Follows:
 			undecided = &s.ProofResult
 			delete(b.chains, session)
-		case s.Fate == client.Undecided && undecided == nil:
+		case s.Status == client.Undecided && undecided == nil:
 			it.done = false
-		case s.Fate == client.Undecided && undecided.Problem != nil:
+		case s.Status == client.Undecided && undecided.Problem != nil:
 			it.ProofResult = *undecided
-		case s.Fate == client.Dead && s.Follows:
+		case s.Status == client.Dead && s.Follows:
 			it.Submission, it.done = nil, false
 		case pci.CodeOf(s.Err()) == pci.RejectPolicyMismatch && b.Known == nil && it.step.PolicyHash == nil && !it.cured:
 			it.Submission, it.done, it.cured, b.read = nil, false, true, nil

@@ -24,7 +24,7 @@ const actionOpen = "session.open"
 //  2. While there is [Chain.Room], call [Chain.Sign] with the oldest step that has no envelope. Sign just before you send: envelopes expire.
 //  3. To survive a crash, sync the new envelopes to disk. After the crash, give them to [Chain.Restore].
 //  4. Send [Chain.Pending] in order, alone or with the envelopes of other sessions. If there is no answer, send them again.
-//  5. Give the results to [Chain.Take], and act on the [Fate] of each step.
+//  5. Give the results to [Chain.Take], and act on the [Status] of each step.
 //
 // The zero Chain is that of a session that is not open yet. Its first step must be a session.open.
 type Chain[T any] struct {
@@ -57,14 +57,14 @@ type Link[T any] struct {
 	denied         bool
 }
 
-// Fate says what became of an envelope.
-type Fate uint8
+// StepStatus says what became of an envelope.
+type StepStatus uint8
 
 // The fates of an envelope. All but Undecided are final, and the chain forgets the envelope.
 const (
 	// Undecided means that the envelope may be in the ledger, or may still get there. Send the same bytes again, after a pause
 	// if the result is a temporary refusal. Never sign the step again.
-	Undecided Fate = iota
+	Undecided StepStatus = iota
 	// Recorded means that the step has its entry. The receipt says whether the region accepted or refused it.
 	Recorded
 	// Dead means that the envelope did not record the step, and never will. Sign the step again, unless it depends on a step that was refused.
@@ -73,12 +73,14 @@ const (
 	Invalid
 )
 
-func (f Fate) String() string { return [...]string{"undecided", "recorded", "dead", "invalid"}[f] }
+func (f StepStatus) String() string {
+	return [...]string{"undecided", "recorded", "dead", "invalid"}[f]
+}
 
 // Settlement is the fate of a step's envelope, with the region's answer.
 type Settlement[T any] struct {
-	ID   T
-	Fate Fate
+	ID     T
+	Status StepStatus
 	// Follows is true if the step is undecided or dead only because an earlier step of the chain is. Its result then explains nothing.
 	Follows bool
 	ProofResult
@@ -219,24 +221,24 @@ func (c *Chain[T]) Take(results []ProofResult, now time.Time) []Settlement[T] {
 			s.ProofResult = results[i]
 		}
 		orphan, parentPending := noNode[l.parent]
-		s.Fate = c.fate(&l, s.ProofResult, now)
+		s.Status = c.stepStatus(&l, s.ProofResult, now)
 		switch {
-		case s.Fate == Recorded || s.Fate == Invalid:
+		case s.Status == Recorded || s.Status == Invalid:
 		case orphan:
-			s.Fate, s.Follows = Dead, true
+			s.Status, s.Follows = Dead, true
 		case parentPending && namesNoTip(s.ProofResult):
 			// The parent may have got its entry after this refusal. Only a refusal in a later request proves that it is no longer a tip.
-			s.Fate, s.Follows = Undecided, true
-		case s.Fate == Dead && namesNoTip(s.ProofResult):
+			s.Status, s.Follows = Undecided, true
+		case s.Status == Dead && namesNoTip(s.ProofResult):
 			c.outdated = c.outdated || l.parent == c.tip.Head || l.parent == ""
 		}
-		accepted := s.Fate == Recorded && s.Receipt.Accepted()
+		accepted := s.Status == Recorded && s.Receipt.Accepted()
 		if accepted && (c.tip.Head == "" || *s.Receipt.Index > c.tip.Index || l.parent == c.tip.Head) {
 			c.tip = Tip{Head: s.Receipt.Head, State: s.Receipt.State, Index: *s.Receipt.Index}
 		}
-		if noNode[l.digest] = s.Fate != Undecided && !accepted; s.Fate == Undecided {
+		if noNode[l.digest] = s.Status != Undecided && !accepted; s.Status == Undecided {
 			open = append(open, l)
-		} else if s.Fate != Recorded || accepted == l.denied {
+		} else if s.Status != Recorded || accepted == l.denied {
 			c.surprise = true
 		}
 	}
@@ -262,8 +264,8 @@ func (c *Chain[T]) endBatch() {
 // the envelope counts as dead: the session will have moved on before the region would accept it.
 const futureMax = 10 * time.Minute
 
-// fate returns the fate of an envelope by its own result, as if its parent got an entry before the request.
-func (c *Chain[T]) fate(l *Link[T], r ProofResult, now time.Time) Fate {
+// stepStatus returns the fate of an envelope by its own result, as if its parent got an entry before the request.
+func (c *Chain[T]) stepStatus(l *Link[T], r ProofResult, now time.Time) StepStatus {
 	code, answered := codeOf(r)
 	switch {
 	case !answered, r.Receipt != nil && checkDigest(r.Receipt, l.digest) != nil:

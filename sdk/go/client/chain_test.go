@@ -45,8 +45,10 @@ func inWorld(t *testing.T, run func(*world), change ...func(*federation.Document
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(time.Until(time.UnixMilli(testregion.Start)))
-		w := &world{Region: testregion.New(t, testfed.New(1, 1, append(change, testfed.Open, testfed.Rules)...), "a"), t: t, entries: map[string]int{},
-			sender: client.Sender{Key: testfed.Key("alice"), AgentID: "alice", Texts: client.TextsPlain}}
+		w := &world{
+			Region: testregion.New(t, testfed.New(1, 1, append(change, testfed.Open, testfed.Rules)...), "a"), t: t, entries: map[string]int{},
+			sender: client.Sender{Key: testfed.Key("alice"), AgentID: "alice", Texts: client.TextsPlain},
+		}
 		w.client = newClient(t, &script{reply: w.serve}, client.Config{RetriesMax: -1})
 		run(w)
 	})
@@ -249,7 +251,7 @@ func (w *world) follow(p plan) {
 			results = nil
 		}
 		for _, s := range c.Take(results, time.Now()) {
-			if s.Fate == client.Recorded {
+			if s.Status == client.Recorded {
 				done[s.ID], ran[s.ID] = true, s.Receipt.Accepted()
 			}
 		}
@@ -343,13 +345,13 @@ func TestChainSurvivesWrongPredictionsAndFaults(t *testing.T) {
 
 // TestChainWaitsForAnEnvelopeFromTheFuture: the region may accept it later, unless the signer's clock was set back a long way.
 func TestChainWaitsForAnEnvelopeFromTheFuture(t *testing.T) {
-	for setBack, want := range map[time.Duration]client.Fate{0: client.Undecided, 9 * time.Minute: client.Undecided, time.Hour: client.Dead} {
+	for setBack, want := range map[time.Duration]client.StepStatus{0: client.Undecided, 9 * time.Minute: client.Undecided, time.Hour: client.Dead} {
 		var c client.Chain[int]
 		must(c.Sign(client.Step[int]{Payload: must(client.Opening("s"))}, func(p *client.Payload) (*client.Proof, error) {
 			return client.Complete(p, client.Sender{Key: testfed.Key("alice")}, client.Context{})
 		}))
 		refusal := client.ProofResult{Receipt: &client.Receipt{Code: pci.RejectTimestampFuture}}
-		if got := c.Take([]client.ProofResult{refusal}, time.Now().Add(-setBack))[0].Fate; got != want {
+		if got := c.Take([]client.ProofResult{refusal}, time.Now().Add(-setBack))[0].Status; got != want {
 			t.Errorf("the clock was set back by %v: the envelope is %v, want %v", setBack, got, want)
 		}
 	}

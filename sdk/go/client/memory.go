@@ -119,7 +119,7 @@ func (c *Client) store(ctx context.Context, n Note, s Sender) (id string, err er
 	if r.Accepted() {
 		return r.Digest, nil
 	}
-	if r.Ruling != nil && r.Ruling.Decision == effect.Ask && r.Ruling.Approval == "" {
+	if r.Ruling != nil && r.Ruling.Verdict == effect.Ask && r.Ruling.Approval == "" {
 		n.Approval = stored.Call()
 		return "", &ApprovalError{n, Grant{Call: n.Approval, AgentID: s.ID(), Effects: memory.Effects(n.Scope), Once: true}, r}
 	}

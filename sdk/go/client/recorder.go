@@ -311,7 +311,7 @@ func (r *Recorder) send(ctx context.Context) (died, err error) {
 		if s.result = t.ProofResult; t.Follows {
 			s.result = ProofResult{}
 		}
-		switch t.Fate {
+		switch t.Status {
 		case Recorded, Invalid:
 			if s.done = true; s.own {
 				err = cmp.Or(err, t.Err())

@@ -60,7 +60,7 @@ type (
 	Holders            = wire.Holders
 	Inclusion          = wire.Inclusion
 	Inference          = wire.Inference
-	Judgement          = wire.Judgement
+	Decision           = wire.Decision
 	Lanes              = wire.Lanes
 	LedgerStatus       = wire.LedgerStatus
 	Latency            = wire.Latency
@@ -101,14 +101,14 @@ type (
 	RegionPeers        = wire.RegionPeers
 	RegionStatus       = wire.RegionStatus
 	Restored           = wire.Restored
-	Ruling             = wire.Ruling
+	RuleDecision       = wire.RuleDecision
 	Sample             = wire.Sample
 	SealStatus         = wire.SealStatus
-	Sealed             = wire.Sealed
+	SaltedDigest       = wire.SaltedDigest
 	Sent               = wire.Sent
 	Session            = wire.Session
 	Sessions           = wire.Sessions
-	Standing           = wire.Standing
+	AgentStatus        = wire.AgentStatus
 	StateVersionStatus = wire.StateVersionStatus
 	Status             = wire.Status
 	Tip                = wire.Tip
@@ -184,7 +184,7 @@ const (
 	HeaderApplied       = wire.HeaderApplied
 	HeaderGeneration    = wire.HeaderGeneration
 	HeaderRequestID     = wire.HeaderRequestID
-	JudgementBytesMax   = wire.JudgementBytesMax
+	QuestionBytesMax    = wire.QuestionBytesMax
 	MediaEvents         = wire.MediaEvents
 	MediaJSON           = wire.MediaJSON
 	MediaNDJSON         = wire.MediaNDJSON

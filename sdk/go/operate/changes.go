@@ -48,8 +48,8 @@ func RegionChanges(was, next *federation.Document, copied map[string]int64) (lin
 	return lines
 }
 
-// CopiedEntries returns the number of entries that a node has executed of each other region's ledger.
-func CopiedEntries(ctx context.Context, c *client.Client) map[string]int64 {
+// MirroredEntries returns the number of entries that a node has executed of each other region's ledger.
+func MirroredEntries(ctx context.Context, c *client.Client) map[string]int64 {
 	sizes := map[string]int64{}
 	if st, err := c.Status(ctx); err == nil { // the changes are useful without it too
 		for i := range st.Regions {

@@ -1,7 +1,7 @@
 // Package predict answers a [wire.Question] with a constitution. Nodes use it for POST /v1/judgements. Clients can use it on their own
 // machine, if a text must stay there or no node can be reached. The result is the same. It decides nothing: only a region does.
 //
-// The caller must provide what only a region knows, as [Standing]: the agent's record and approvals. The package does no I/O.
+// The caller must provide what only a region knows, as [AgentStatus]: the agent's record and approvals. The package does no I/O.
 // A [Predictor] is safe for concurrent use.
 package predict
 
@@ -21,7 +21,7 @@ import (
 )
 
 // Predictor predicts the decisions under one constitution.
-type Predictor struct{ law *constitution.Constitution }
+type Predictor struct{ constitution *constitution.Constitution }
 
 // New returns a predictor for a constitution.
 func New(law *constitution.Constitution) *Predictor { return &Predictor{law} }
@@ -35,8 +35,8 @@ func Parse(text []byte) (*Predictor, error) {
 	return New(law), nil
 }
 
-// Standing is the region's knowledge about an agent and a call.
-type Standing struct {
+// AgentStatus is the region's knowledge about an agent and a call.
+type AgentStatus struct {
 	Region   string
 	Known    bool              // true if the region was asked; otherwise, Agent and Open are ignored
 	Open     bool              // the region registers unknown agents with their first proof
@@ -47,7 +47,7 @@ type Standing struct {
 
 // Predict says whether a proof would pass. The error is a [*pci.Reject] if data does not have the form that the action needs,
 // or is a memory that a rule matches.
-func (p *Predictor) Predict(q wire.Question, s Standing) (*wire.Judgement, error) {
+func (p *Predictor) Predict(q wire.Question, s AgentStatus) (*wire.Decision, error) {
 	data, err := pci.Parse(q.Data, pci.Limits{})
 	if err != nil {
 		return nil, err
@@ -55,23 +55,23 @@ func (p *Predictor) Predict(q wire.Question, s Standing) (*wire.Judgement, error
 	if data.Kind() != pci.ObjectKind {
 		return nil, pci.Rejectf(pci.RejectSchema, "data must be an object: the payload.data of the proof")
 	}
-	if scope, _ := data.Get("scope"); q.Action == memory.ActionStore && effect.Decide(p.law.Rules, memory.Effects(scope.String())).Decision != effect.Allow {
+	if scope, _ := data.Get("scope"); q.Action == memory.ActionStore && effect.Decide(p.constitution.Rules, memory.Effects(scope.String())).Verdict != effect.Allow {
 		return nil, pci.Rejectf(pci.RejectSchema, "a rule matches this memory, and only the region can judge that: submit it, since such a refusal does not count against the agent")
 	}
-	v, err := gate.Predict(p.law, q.Action, data, gate.Claims{Ihsan: q.IhsanScore, SNR: q.SNRScore, PolicyHash: q.PolicyHash, Approved: s.Approved})
+	v, err := gate.Predict(p.constitution, q.Action, data, gate.Claims{Ihsan: q.IhsanScore, SNR: q.SNRScore, PolicyHash: q.PolicyHash, Approved: s.Approved})
 	if err != nil {
 		return nil, err
 	}
-	return judgementOf(&v, &q, &s), nil
+	return decisionOf(&v, &q, &s), nil
 }
 
-// judgementOf combines the constitution's verdict with the agent's record. The earlier gate decides.
-func judgementOf(v *gate.Verdict, q *wire.Question, s *Standing) *wire.Judgement {
-	out := &wire.Judgement{DecidedBy: string(v.Decision), ToPass: v.ToPass(), Region: s.Region, PolicyHash: v.PolicyHash, Agent: s.Agent}
+// decisionOf combines the constitution's verdict with the agent's record. The earlier gate decides.
+func decisionOf(v *gate.Decision, q *wire.Question, s *AgentStatus) *wire.Decision {
+	out := &wire.Decision{DecidedBy: string(v.DecidedBy), ToPass: v.ToPass(), Region: s.Region, PolicyHash: v.PolicyHash, Agent: s.Agent}
 	if v.Step != nil {
-		out.Fate, out.Ruling = &v.Step.Scores, v.Step.Ruling
+		out.Fate, out.Ruling = &v.Step.Scores, v.Step.RuleDecision
 	}
-	switch v.Decision {
+	switch v.DecidedBy {
 	case gate.ByNone:
 		out.Message = "The proof would pass."
 	case gate.ByRule:
@@ -82,7 +82,7 @@ func judgementOf(v *gate.Verdict, q *wire.Question, s *Standing) *wire.Judgement
 	default:
 		out.Message = strings.Join(out.ToPass, "; ") + "."
 	}
-	if by, message := s.refuses(q); by != "" && earlier(by, v.Decision) {
+	if by, message := s.refuses(q); by != "" && earlier(by, v.DecidedBy) {
 		out.DecidedBy, out.Message = by, message
 		out.ToPass = append([]string{message}, out.ToPass...)
 	}
@@ -91,12 +91,12 @@ func judgementOf(v *gate.Verdict, q *wire.Question, s *Standing) *wire.Judgement
 }
 
 // earlier reports whether the agent's record is checked before the gate that decided.
-func earlier(by string, d gate.Decision) bool {
+func earlier(by string, d gate.DecidedBy) bool {
 	return by == wire.DecidedByAgent || d != gate.ByIhsan && d != gate.BySNR
 }
 
 // refuses returns the reason why the agent's record does not allow the proof, or "".
-func (s *Standing) refuses(q *wire.Question) (by, message string) {
+func (s *AgentStatus) refuses(q *wire.Question) (by, message string) {
 	switch a := s.Agent; {
 	case !s.Known:
 	case a == nil && !s.Open:

@@ -26,7 +26,7 @@ func TestAMemoryThatARuleMatchesIsNotPredictedToPass(t *testing.T) {
 	for scope, matches := range map[string]bool{"person": false, "team:web": true} {
 		q := ask(`{"scope":"` + scope + `"}`)
 		q.Action = "memory.store"
-		if _, err := j.Predict(q, predict.Standing{}); (err != nil) != matches {
+		if _, err := j.Predict(q, predict.AgentStatus{}); (err != nil) != matches {
 			t.Errorf("scope %s gives the error %v, want one: %t", scope, err, matches)
 		}
 	}
@@ -41,26 +41,28 @@ func TestPredict(t *testing.T) {
 	}
 	noon := time.Date(2026, 3, 2, 12, 0, 0, 0, time.UTC)
 	at := func(d time.Duration) outcome.Time { return outcome.Time(noon.Add(d).UnixMilli()) }
-	agent := func(edit func(*client.AgentRecord)) predict.Standing {
-		a := &client.AgentRecord{Agent: client.Agent{AgentID: "alice", AgentType: "PAT", Owner: "acme"}, Conduct: outcome.Conduct{Standing: client.Standing{ClaimMax: 1, MeasuredSNR: 1}},
-			LogTime: at(0)}
+	agent := func(edit func(*client.AgentRecord)) predict.AgentStatus {
+		a := &client.AgentRecord{
+			Agent: client.Agent{AgentID: "alice", AgentType: "PAT", Owner: "acme"}, Conduct: outcome.Conduct{AgentStatus: client.AgentStatus{ClaimMax: 1, MeasuredSNR: 1}},
+			LogTime: at(0),
+		}
 		edit(a)
-		return predict.Standing{Region: "eu", Known: true, Agent: a, Now: noon.Add(time.Minute)}
+		return predict.AgentStatus{Region: "eu", Known: true, Agent: a, Now: noon.Add(time.Minute)}
 	}
 	removal := strings.Replace(listing, `"read","what":"files","where":"project"`, `"delete","what":"files","where":"home"`, 1)
 	fine := agent(func(*client.AgentRecord) {})
 	for _, c := range []struct {
 		name   string
 		q      client.Question
-		s      predict.Standing
+		s      predict.AgentStatus
 		by     string
 		says   string
 		toPass int
 	}{
 		{"all well", ask(listing), fine, client.DecidedByNone, "The proof would pass", 0},
-		{"the region was not asked", ask(listing), predict.Standing{}, client.DecidedByNone, "", 0},
-		{"unknown agent", ask(listing), predict.Standing{Known: true}, client.DecidedByAgent, "not registered", 1},
-		{"unknown agent with open registration", ask(listing), predict.Standing{Known: true, Open: true}, client.DecidedByNone, "", 0},
+		{"the region was not asked", ask(listing), predict.AgentStatus{}, client.DecidedByNone, "", 0},
+		{"unknown agent", ask(listing), predict.AgentStatus{Known: true}, client.DecidedByAgent, "not registered", 1},
+		{"unknown agent with open registration", ask(listing), predict.AgentStatus{Known: true, Open: true}, client.DecidedByNone, "", 0},
 		{"a rule", ask(removal), fine, client.DecidedByRule, `"home"`, 1},
 		{"the scores", ask(strings.Replace(listing, "shell", "unknown", 1)), fine, client.DecidedByFate, "transparency", 1},
 		{"revoked", ask(removal), agent(func(a *client.AgentRecord) { a.Revoked = at(-time.Hour) }), client.DecidedByAgent, "revoked", 2},
@@ -80,7 +82,7 @@ func TestPredict(t *testing.T) {
 			got.Fate == nil || got.PolicyHash != law.PolicyHash() {
 			t.Errorf("%s: %+v", c.name, got)
 		}
-		if c.by == client.DecidedByRule && (got.Ruling == nil || got.Ruling.Rule != "home" || got.Ruling.Decision != effect.Deny) {
+		if c.by == client.DecidedByRule && (got.Ruling == nil || got.Ruling.Rule != "home" || got.Ruling.Verdict != effect.Deny) {
 			t.Errorf("%s: ruling %+v", c.name, got.Ruling)
 		}
 	}

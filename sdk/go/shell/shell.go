@@ -56,6 +56,6 @@ func EffectsIn(folder, operation string, input pci.Value, labels map[string][]st
 	// The disk shows where a link leads and what a script does. But it must not make a command look harmless,
 	// because the caller may run it in another folder.
 	byText := guard.New(guard.Config{Labels: labels}).Examine(call)
-	byDisk := guard.New(guard.Config{Labels: labels, Look: true}).Examine(call)
+	byDisk := guard.New(guard.Config{Labels: labels, ReadFiles: true}).Examine(call)
 	return guard.Effects(append(byText, byDisk...)), nil
 }

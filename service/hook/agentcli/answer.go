@@ -21,27 +21,27 @@ const reasonBytesMax = 4 << 10 // a reason may quote a long command
 
 // Answer is the hook's answer to an event.
 type Answer struct {
-	// Decision is about a tool call. "" leaves it to the CLI's own permissions, which is right for a harmless call.
+	// Verdict is about a tool call. "" leaves it to the CLI's own permissions, which is right for a harmless call.
 	// Allow also skips the CLI's own question to the user. If the CLI cannot ask the user ([Event.CanAsk]), Ask becomes Deny.
-	Decision effect.Decision
-	Reason   string // for the agent
-	Context  string // additional information for the agent; only for SessionBegin, Prompt and AfterTool
-	Warning  string // for the user
+	Verdict effect.Verdict
+	Reason  string // for the agent
+	Context string // additional information for the agent; only for SessionBegin, Prompt and AfterTool
+	Warning string // for the user
 }
 
 // output is an answer in JSON. Gemini CLI reads decision and reason from the outer object, the other CLIs from Specific.
 type output struct {
-	Decision effect.Decision `json:"decision,omitempty"`
-	Reason   string          `json:"reason,omitempty"`
-	Message  string          `json:"systemMessage,omitempty"`
-	Specific *specific       `json:"hookSpecificOutput,omitempty"`
+	Decision effect.Verdict `json:"decision,omitempty"`
+	Reason   string         `json:"reason,omitempty"`
+	Message  string         `json:"systemMessage,omitempty"`
+	Specific *specific      `json:"hookSpecificOutput,omitempty"`
 }
 
 type specific struct {
-	Event    string          `json:"hookEventName"`
-	Decision effect.Decision `json:"permissionDecision,omitempty"`
-	Reason   string          `json:"permissionDecisionReason,omitempty"`
-	Context  string          `json:"additionalContext,omitempty"`
+	Event    string         `json:"hookEventName"`
+	Decision effect.Verdict `json:"permissionDecision,omitempty"`
+	Reason   string         `json:"permissionDecisionReason,omitempty"`
+	Context  string         `json:"additionalContext,omitempty"`
 }
 
 // Write writes the answer in the format of the event's CLI and returns the exit code. If a denial cannot be written,
@@ -55,7 +55,7 @@ func (a *Answer) Write(e *Event, out, errOut io.Writer) int {
 	switch {
 	case err == nil:
 		return ExitDone
-	case a.Decision == effect.Deny || a.Decision == effect.Ask:
+	case a.Verdict == effect.Deny || a.Verdict == effect.Ask:
 		return Block(errOut, a.Reason)
 	default:
 		return ExitFailed
@@ -63,7 +63,7 @@ func (a *Answer) Write(e *Event, out, errOut io.Writer) int {
 }
 
 func (a *Answer) output(e *Event) output {
-	decision, reason := a.Decision, words.Clip(a.Reason, reasonBytesMax)
+	decision, reason := a.Verdict, words.Clip(a.Reason, reasonBytesMax)
 	switch {
 	case e.Kind != BeforeTool:
 		decision = "" // only tool calls need a decision

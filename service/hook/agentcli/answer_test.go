@@ -16,7 +16,7 @@ import (
 
 // TestAnswers compares answers with those that the real CLIs accepted in `make check-agent-clis`.
 func TestAnswers(t *testing.T) {
-	deny := Answer{Decision: effect.Deny, Reason: "No <rm>."}
+	deny := Answer{Verdict: effect.Deny, Reason: "No <rm>."}
 	denied := `{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"deny","permissionDecisionReason":"No \u003crm\u003e."}}`
 	for _, c := range []struct {
 		name, cli, event string
@@ -30,12 +30,18 @@ func TestAnswers(t *testing.T) {
 		{"denial", OpenCode, "PreToolUse", deny, denied},
 		{"denial", Gemini, "BeforeTool", deny, `{"decision":"deny","reason":"No \u003crm\u003e."}`},
 		{"no opinion", Claude, "PreToolUse", Answer{}, `{}`},
-		{"a denial without a reason, which Codex would ignore", Codex, "PreToolUse", Answer{Decision: effect.Deny},
-			`{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"deny","permissionDecisionReason":"No reason was given."}}`},
-		{"allow, which Codex would take for a fault", Codex, "PreToolUse", Answer{Decision: effect.Allow, Reason: "x"}, `{}`},
-		{"allow", Claude, "PreToolUse", Answer{Decision: effect.Allow, Reason: "x"},
-			`{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"allow","permissionDecisionReason":"x"}}`},
-		{"ask a CLI that cannot", Qwen, "PreToolUse", Answer{Decision: effect.Ask, Reason: "No <rm>."}, denied},
+		{
+			"a denial without a reason, which Codex would ignore", Codex, "PreToolUse",
+			Answer{Verdict: effect.Deny},
+			`{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"deny","permissionDecisionReason":"No reason was given."}}`,
+		},
+		{"allow, which Codex would take for a fault", Codex, "PreToolUse", Answer{Verdict: effect.Allow, Reason: "x"}, `{}`},
+		{
+			"allow", Claude, "PreToolUse",
+			Answer{Verdict: effect.Allow, Reason: "x"},
+			`{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"allow","permissionDecisionReason":"x"}}`,
+		},
+		{"ask a CLI that cannot", Qwen, "PreToolUse", Answer{Verdict: effect.Ask, Reason: "No <rm>."}, denied},
 		{"context", Claude, "SessionStart", Answer{Context: "c", Warning: "w"}, `{"systemMessage":"w","hookSpecificOutput":{"hookEventName":"SessionStart","additionalContext":"c"}}`},
 		{"a decision about what is over", Claude, "PostToolUse", deny, `{}`},
 	} {
@@ -54,7 +60,7 @@ func (brokenPipe) Write([]byte) (int, error) { return 0, errors.New("broken pipe
 func TestUnwrittenDenialBlocks(t *testing.T) {
 	e := &Event{CLI: Claude, Name: "PreToolUse", Kind: BeforeTool}
 	var errOut bytes.Buffer
-	if code := (&Answer{Decision: effect.Deny, Reason: "no"}).Write(e, brokenPipe{}, &errOut); code != ExitBlocked || !strings.Contains(errOut.String(), "no") {
+	if code := (&Answer{Verdict: effect.Deny, Reason: "no"}).Write(e, brokenPipe{}, &errOut); code != ExitBlocked || !strings.Contains(errOut.String(), "no") {
 		t.Errorf("a denial that could not be written ended with %d, %q", code, errOut.String())
 	}
 	if code := (&Answer{}).Write(e, brokenPipe{}, &errOut); code != ExitFailed {
@@ -173,7 +179,7 @@ func FuzzEvent(f *testing.F) {
 			t.Fatalf("%+v, %v", e, err)
 		}
 		var out bytes.Buffer
-		if code := (&Answer{Decision: effect.Deny, Reason: "no"}).Write(e, &out, &out); code != ExitDone {
+		if code := (&Answer{Verdict: effect.Deny, Reason: "no"}).Write(e, &out, &out); code != ExitDone {
 			t.Fatalf("the denial of %+v ended with %d", e, code)
 		}
 	})

@@ -17,7 +17,7 @@ import (
 // Claude Code ignores a whole settings file if one of its many settings has a wrong type. Only Claude Code knows them all,
 // so we ask `claude doctor`. It runs no hooks.
 
-const claudeWithin = 20 * time.Second
+const claudeTimeout = 20 * time.Second
 
 // tolerated matches what `claude doctor` says about a part that Claude Code skips, while it uses the rest of the file.
 var tolerated = regexp.MustCompile(`\b(ignored|removed|skipped)\b`)
@@ -34,7 +34,7 @@ func (p *Plan) checkWithClaude(ctx context.Context) error {
 	if was, err := os.ReadFile(fine); err == nil && string(was) == now { //nolint:gosec // in the home of bizra
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, claudeWithin)
+	ctx, cancel := context.WithTimeout(ctx, claudeTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, "doctor") //nolint:gosec // the user's own Claude Code
 	cmd.Dir = p.folder()

@@ -41,20 +41,20 @@ type Shell struct {
 	Command string // name of the argument with the command
 }
 
-// format says how a settings file contains hooks.
-type format int
+// hookFormat says how a settings file contains hooks.
+type hookFormat int
 
 const (
-	inSettings  format = iota // in the member "hooks", beside other settings
-	inFile                    // in a separate file
-	asExtension               // in a separate folder
-	asPlugin                  // as a program that the CLI loads
+	inSettings  hookFormat = iota // in the member "hooks", beside other settings
+	inFile                        // in a separate file
+	asExtension                   // in a separate folder
+	asPlugin                      // as a program that the CLI loads
 )
 
 // place is a settings file for hooks.
 type place struct {
 	file   string
-	format format
+	format hookFormat
 }
 
 // Env is a user's environment.
@@ -81,35 +81,47 @@ func (e Env) dir(variable string, otherwise ...string) string {
 func All() []*CLI {
 	claudeEvents := []string{"PreToolUse", "PostToolUse", "PostToolUseFailure", "SessionStart", "Stop", "SessionEnd"}
 	return []*CLI{
-		{Name: Claude, Agent: "claude-code", Title: "Claude Code", Shell: Shell{"Bash", "command"}, events: claudeEvents, onFailure: true,
+		{
+			Name: Claude, Agent: "claude-code", Title: "Claude Code", Shell: Shell{"Bash", "command"}, events: claudeEvents, onFailure: true,
 			folder:  func(e Env) string { return e.dir("CLAUDE_CONFIG_DIR", ".claude") },
 			user:    place{file: "settings.json"},
 			project: place{file: ".claude/settings.json"},
-			managed: place{file: "/etc/claude-code/managed-settings.json"}},
-		{Name: Codex, Agent: Codex, Title: "Codex", Shell: Shell{"exec_command", "cmd"}, events: []string{"PreToolUse", "PostToolUse", "SessionStart", "Stop", "SessionEnd"}, onFailure: true,
+			managed: place{file: "/etc/claude-code/managed-settings.json"},
+		},
+		{
+			Name: Codex, Agent: Codex, Title: "Codex", Shell: Shell{"exec_command", "cmd"}, events: []string{"PreToolUse", "PostToolUse", "SessionStart", "Stop", "SessionEnd"}, onFailure: true,
 			folder:  func(e Env) string { return e.dir("CODEX_HOME", ".codex") },
 			user:    place{file: "hooks.json"},
 			project: place{file: ".codex/hooks.json"},
-			managed: place{file: "/etc/codex/hooks.json"}},
+			managed: place{file: "/etc/codex/hooks.json"},
+		},
 		// If the user does not trust a folder, Gemini CLI runs only the hooks of extensions there.
-		{Name: Gemini, Agent: Gemini, Title: "Gemini CLI", Shell: Shell{"run_shell_command", "command"}, events: []string{"BeforeTool", "AfterTool", "SessionStart", "AfterAgent", "SessionEnd"}, millis: true, comments: true,
+		{
+			Name: Gemini, Agent: Gemini, Title: "Gemini CLI", Shell: Shell{"run_shell_command", "command"}, events: []string{"BeforeTool", "AfterTool", "SessionStart", "AfterAgent", "SessionEnd"}, millis: true, comments: true,
 			folder:  func(e Env) string { return filepath.Join(e.dir("GEMINI_CLI_HOME"), ".gemini") },
 			user:    place{file: "extensions/bizra/hooks/hooks.json", format: asExtension},
 			project: place{file: ".gemini/settings.json"},
-			managed: place{file: "/etc/gemini-cli/settings.json"}},
-		{Name: Copilot, Agent: Copilot, Title: "Copilot CLI", Shell: Shell{"bash", "command"}, events: claudeEvents,
+			managed: place{file: "/etc/gemini-cli/settings.json"},
+		},
+		{
+			Name: Copilot, Agent: Copilot, Title: "Copilot CLI", Shell: Shell{"bash", "command"}, events: claudeEvents,
 			folder:  func(e Env) string { return e.dir("COPILOT_HOME", ".copilot") },
 			user:    place{file: "hooks/bizra.json", format: inFile},
-			project: place{file: ".github/hooks/bizra.json", format: inFile}},
-		{Name: Qwen, Agent: Qwen, Title: "Qwen Code", Shell: Shell{"run_shell_command", "command"}, events: claudeEvents, millis: true, comments: true,
+			project: place{file: ".github/hooks/bizra.json", format: inFile},
+		},
+		{
+			Name: Qwen, Agent: Qwen, Title: "Qwen Code", Shell: Shell{"run_shell_command", "command"}, events: claudeEvents, millis: true, comments: true,
 			folder:  func(e Env) string { return e.dir("QWEN_HOME", ".qwen") },
 			user:    place{file: "settings.json"},
 			project: place{file: ".qwen/settings.json"},
-			managed: place{file: "/etc/qwen-code/settings.json"}},
-		{Name: OpenCode, Agent: OpenCode, Title: "OpenCode", Shell: Shell{"bash", "command"},
+			managed: place{file: "/etc/qwen-code/settings.json"},
+		},
+		{
+			Name: OpenCode, Agent: OpenCode, Title: "OpenCode", Shell: Shell{"bash", "command"},
 			folder:  func(e Env) string { return filepath.Join(e.dir("XDG_CONFIG_HOME", ".config"), "opencode") },
 			user:    place{file: "plugin/bizra.js", format: asPlugin},
-			project: place{file: ".opencode/plugin/bizra.js", format: asPlugin}},
+			project: place{file: ".opencode/plugin/bizra.js", format: asPlugin},
+		},
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 // Codex runs a hook only after the user has trusted exactly this version of it. Codex stores this in a format of its own.
 // So after the user has agreed to the plan, we ask Codex itself to store it.
 
-const codexWithin = 20 * time.Second
+const codexTimeout = 20 * time.Second
 
 type codexHook struct {
 	Key     string `json:"key"`
@@ -49,7 +49,7 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 	if err != nil {
 		return errNoCodex
 	}
-	ctx, cancel := context.WithTimeout(ctx, codexWithin)
+	ctx, cancel := context.WithTimeout(ctx, codexTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, "app-server") //nolint:gosec // the user's own Codex
 	cmd.Dir = p.folder()

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// timeoutSeconds is how long a CLI waits for the hook. The hook answers within [relay.AnswerWithin].
+// timeoutSeconds is how long a CLI waits for the hook. The hook answers within [relay.AnswerTimeout].
 const timeoutSeconds = 30
 
 // codexEndSeconds is the longest timeout that Codex accepts for the end of a session without a warning.

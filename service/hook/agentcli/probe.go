@@ -30,7 +30,7 @@ func (e *Event) Probe() *Answer {
 	}
 	for _, m := range e.Input.Members() {
 		if found := probe.FindStringSubmatch(m.Value.String()); found != nil {
-			return &Answer{Decision: effect.Deny, Reason: probeReason + found[1]}
+			return &Answer{Verdict: effect.Deny, Reason: probeReason + found[1]}
 		}
 	}
 	return nil

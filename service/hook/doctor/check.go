@@ -30,8 +30,8 @@ type Result struct {
 	Advice   string // how to fix it
 }
 
-// SessionWithin limits a session. The first start of a CLI may be slow.
-const SessionWithin = 90 * time.Second
+// SessionTimeout limits a session. The first start of a CLI may be slow.
+const SessionTimeout = 90 * time.Second
 
 // Check runs a CLI in a folder with the user's settings, and reports whether it runs the hook and obeys it. If the CLI cannot run,
 // Check reads its settings instead.
@@ -66,7 +66,7 @@ func Check(ctx context.Context, c *agentcli.CLI, h agentcli.Hook, folder string)
 
 // tryProbe runs a session in which the model asks for the probe command, and reports whether the hook denied it.
 func tryProbe(ctx context.Context, s *Session) (denied bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, SessionWithin)
+	ctx, cancel := context.WithTimeout(ctx, SessionTimeout)
 	defer cancel()
 	model, err := fakemodel.Start(ctx)
 	if err != nil {
@@ -82,7 +82,7 @@ func tryProbe(ctx context.Context, s *Session) (denied bool, err error) {
 		return agentcli.ProbeAnswered(strings.Join(results, "\n"), nonce), nil
 	}
 	if ctx.Err() != nil {
-		return false, fmt.Errorf("it used no tool within %v", SessionWithin)
+		return false, fmt.Errorf("it used no tool within %v", SessionTimeout)
 	}
 	return false, fmt.Errorf("it ended before it used a tool: %s: %w", lastLine(out), cmp.Or(err, errors.New("no fault was reported")))
 }

@@ -23,8 +23,8 @@ const EnvHome = "BIZRA_HOME"
 // FileSocket is the service's socket in a home.
 const FileSocket = "hook.sock"
 
-// AnswerWithin limits the time of a hook. If a hook is too slow, the CLI runs the call. So the hook must block the call before that.
-const AnswerWithin = 20 * time.Second
+// AnswerTimeout limits the time of a hook. If a hook is too slow, the CLI runs the call. So the hook must block the call before that.
+const AnswerTimeout = 20 * time.Second
 
 // ExitBlocked is the exit code with which a hook blocks a tool call.
 const ExitBlocked = 2
@@ -90,17 +90,17 @@ type Answer struct {
 	Out, Err []byte
 }
 
-// takenWithin limits the time until the service accepts an event. If the service is stopped or overloaded, the hook must not wait for it.
-const takenWithin = time.Second
+// acceptTimeout limits the time until the service accepts an event. If the service is stopped or overloaded, the hook must not wait for it.
+const acceptTimeout = time.Second
 
 // Ask asks the service of a home to judge an event. An error means that there is no answer.
 func Ask(dir string, c Caller, event []byte) (*Answer, error) {
-	conn, err := net.DialTimeout("unix", filepath.Join(dir, FileSocket), takenWithin)
+	conn, err := net.DialTimeout("unix", filepath.Join(dir, FileSocket), acceptTimeout)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(takenWithin)) // fails only on a closed connection, as the next write does
+	_ = conn.SetDeadline(time.Now().Add(acceptTimeout)) // fails only on a closed connection, as the next write does
 	r := request{Caller: c, surroundings: surroundings(), event: event}
 	if err := r.write(conn); err != nil {
 		return nil, err

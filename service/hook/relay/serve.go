@@ -55,7 +55,7 @@ func answer(ctx context.Context, conn net.Conn, judge Judge) (err error) {
 			err = errors.New("the event could not be judged")
 		}
 	}()
-	_ = conn.SetDeadline(time.Now().Add(takenWithin)) // fails only on a closed connection, as the next read does
+	_ = conn.SetDeadline(time.Now().Add(acceptTimeout)) // fails only on a closed connection, as the next read does
 	r, err := readRequest(conn)
 	if err != nil {
 		return err
@@ -66,9 +66,9 @@ func answer(ctx context.Context, conn net.Conn, judge Judge) (err error) {
 	if _, err := io.WriteString(conn, taken); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, AnswerWithin)
+	ctx, cancel := context.WithTimeout(ctx, AnswerTimeout)
 	defer cancel()
 	a := judge(ctx, r.Caller, r.event)
-	_ = conn.SetDeadline(time.Now().Add(takenWithin))
+	_ = conn.SetDeadline(time.Now().Add(acceptTimeout))
 	return writeFields(conn, []byte(strconv.Itoa(a.Code)), a.Out, a.Err)
 }

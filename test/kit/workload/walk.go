@@ -146,11 +146,11 @@ func (w *Walk) take(results []client.ProofResult) error {
 	now := time.Now()
 	for _, s := range w.chain.Take(results, now) {
 		switch {
-		case s.Fate == client.Undecided && (s.Follows || s.Problem != nil && s.Problem.Temporary()):
+		case s.Status == client.Undecided && (s.Follows || s.Problem != nil && s.Problem.Temporary()):
 			continue
 		case s.Err() != nil:
 			return s.Err()
-		case s.Fate != client.Recorded:
+		case s.Status != client.Recorded:
 			return errors.New("its receipt names no entry, or another proof")
 		}
 		if err := CheckGated(&s.Receipt.Details); err != nil {

@@ -30,9 +30,9 @@ const (
 	exchangeTimeout = 5 * time.Second // for one exchange
 )
 
-// leaderCheckEvery returns how often the driver checks whether this node leads. With one voter the leader rarely changes, and fewer
+// leaderCheckInterval returns how often the driver checks whether this node leads. With one voter the leader rarely changes, and fewer
 // wake-ups save a laptop's battery.
-func leaderCheckEvery(cfg *attest.Config) time.Duration {
+func leaderCheckInterval(cfg *attest.Config) time.Duration {
 	if r, ok := cfg.Document.Region(cfg.Region); ok && len(r.Voters) == 1 {
 		return time.Second
 	}
@@ -46,7 +46,7 @@ type Config struct {
 	SlowKeys func() bool
 	Host     host.Host
 	Access   *p2p.Access
-	// Leading reports whether this node leads its region's Raft. It is called every [leaderCheckEvery].
+	// Leading reports whether this node leads its region's Raft. It is called every [leaderCheckInterval].
 	Leading func() bool
 	// Propose proposes a command to this region's Raft and returns when it is applied or lost. It is called concurrently, and must return when
 	// the context ends.
@@ -95,9 +95,11 @@ type Driver struct {
 
 // New starts a driver. Close ends it.
 func New(cfg Config) (*Driver, error) {
-	d := &Driver{cfg: cfg, inbox: &inbox{wake: make(chan struct{}, 1), questions: make(chan *question), waiting: waiting{agreed: -1}},
+	d := &Driver{
+		cfg: cfg, inbox: &inbox{wake: make(chan struct{}, 1), questions: make(chan *question), waiting: waiting{agreed: -1}},
 		inUse: make(chan struct{}, 1), publish: make(chan attest.Publish, publishMax), agreed: -1, sealed: map[int64]time.Time{}, signed: make(chan struct{}, 1),
-		exchanges: map[string]bool{}, turns: map[string]int{}, proposals: make(chan struct{}, proposalsMax)}
+		exchanges: map[string]bool{}, turns: map[string]int{}, proposals: make(chan struct{}, proposalsMax),
+	}
 	d.ctx, d.cancel = context.WithCancel(context.Background())
 	d.signer = &signer{d: d, signer: cfg.Attest.Signer, signatures: map[string][]byte{}}
 	d.cfg.Attest.Signer = d.signer
@@ -142,7 +144,7 @@ func (d *Driver) Status() attest.MachineStatus {
 }
 
 func (d *Driver) run() {
-	tick, look := time.NewTicker(tickInterval), time.NewTicker(leaderCheckEvery(&d.cfg.Attest))
+	tick, look := time.NewTicker(tickInterval), time.NewTicker(leaderCheckInterval(&d.cfg.Attest))
 	defer tick.Stop()
 	defer look.Stop()
 	for {
@@ -199,7 +201,7 @@ func (d *Driver) processInbox() error {
 		d.noteAgreed(got.agreed)
 		events = append(events, attest.Agreed{Number: got.agreed})
 	}
-	events = slices.Concat(events, got.copies, got.answers, got.received)
+	events = slices.Concat(events, got.mirrors, got.answers, got.received)
 	for _, ev := range events {
 		if err := d.step(ev); err != nil {
 			return err

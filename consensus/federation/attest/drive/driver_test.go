@@ -236,8 +236,8 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 		d.inbox.mu.Lock()
 		w := d.inbox.waiting
 		d.inbox.mu.Unlock()
-		if len(w.applied) > appliedMax || !w.lost || len(w.received) != receivedMax || w.dropped != 10 || len(w.copies) != 2 {
-			t.Errorf("%d applied, lost %v, %d heard, %d dropped, %d events of copies", len(w.applied), w.lost, len(w.received), w.dropped, len(w.copies))
+		if len(w.applied) > appliedMax || !w.lost || len(w.received) != receivedMax || w.dropped != 10 || len(w.mirrors) != 2 {
+			t.Errorf("%d applied, lost %v, %d heard, %d dropped, %d events of copies", len(w.applied), w.lost, len(w.received), w.dropped, len(w.mirrors))
 		}
 		close(hold)
 		testnet.Pass(time.Second)
@@ -316,8 +316,10 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 			t.Errorf("%d streams were refused, want 1", n)
 		}
 		var fault *p2p.Fault
-		for name, x := range map[string]*attest.Exchange{"another version": {Version: 2, Region: "b"}, "another region": {Version: 1, Region: "c"},
-			"too many": {Version: 1, Region: "b", Messages: make([][]byte, attest.ExchangeMessagesMax+1)}} {
+		for name, x := range map[string]*attest.Exchange{
+			"another version": {Version: 2, Region: "b"}, "another region": {Version: 1, Region: "c"},
+			"too many": {Version: 1, Region: "b", Messages: make([][]byte, attest.ExchangeMessagesMax+1)},
+		} {
 			if err := call(b[0], a[0], x); !errors.As(err, &fault) {
 				t.Errorf("%s: %v", name, err)
 			}

@@ -26,7 +26,7 @@ type inbox struct {
 type waiting struct {
 	applied  []attest.Event // results of Raft
 	agreed   int64          // newest seal of this region that a majority agrees on, or -1
-	copies   []attest.Event // at most one Executed and one Diverged per region
+	mirrors  []attest.Event // at most one Executed and one Diverged per region
 	answers  []attest.Event // responses to this node's exchanges
 	ended    []string       // regions with which an exchange has ended
 	received []attest.Event // gossip messages
@@ -97,8 +97,8 @@ func (d *Driver) Agreed(number int64) {
 func (d *Driver) Executed(origin string) {
 	d.inbox.put(func(w *waiting) {
 		w.forgetDiverged(origin)
-		if ev := (attest.Executed{Origin: origin}); !slices.Contains(w.copies, attest.Event(ev)) {
-			w.copies = append(w.copies, ev)
+		if ev := (attest.Executed{Origin: origin}); !slices.Contains(w.mirrors, attest.Event(ev)) {
+			w.mirrors = append(w.mirrors, ev)
 		}
 	})
 }
@@ -112,7 +112,7 @@ func (d *Driver) Diverged(r *follow.Refused) {
 	ev := attest.Diverged{Origin: r.Origin, Code: refusalReason(r.Code), Detail: r.Detail}
 	d.inbox.put(func(w *waiting) {
 		w.forgetDiverged(ev.Origin)
-		w.copies = append(w.copies, ev)
+		w.mirrors = append(w.mirrors, ev)
 	})
 }
 
@@ -129,7 +129,7 @@ func refusalReason(code string) string {
 }
 
 func (w *waiting) forgetDiverged(origin string) {
-	w.copies = slices.DeleteFunc(w.copies, func(ev attest.Event) bool {
+	w.mirrors = slices.DeleteFunc(w.mirrors, func(ev attest.Event) bool {
 		d, ok := ev.(attest.Diverged)
 		return ok && d.Origin == origin
 	})

@@ -52,7 +52,7 @@ type voter struct {
 	keys     func(*pci.PrivateKey) pci.Signer // if set, it returns a key that is outside this process
 
 	mu      sync.Mutex // guards what follows
-	copies  map[string]*fsm.Machine
+	mirrors map[string]*fsm.Machine
 	learned map[string]int64 // size by origin
 	alarms  []attest.Alarm
 	failed  error
@@ -70,7 +70,7 @@ func newFederation(t *testing.T, regions int, gossip bool) *testFederation {
 			if err != nil {
 				t.Fatal(err)
 			}
-			z.voters = append(z.voters, &voter{zone: z, node: n, m: m, registry: prometheus.NewRegistry(), copies: map[string]*fsm.Machine{}, learned: map[string]int64{}})
+			z.voters = append(z.voters, &voter{zone: z, node: n, m: m, registry: prometheus.NewRegistry(), mirrors: map[string]*fsm.Machine{}, learned: map[string]int64{}})
 		}
 		z.leader = z.voters[0]
 	}
@@ -107,7 +107,7 @@ func (f *testFederation) close() {
 		if err := v.m.Close(); err != nil {
 			f.t.Error(err)
 		}
-		for _, c := range v.copies {
+		for _, c := range v.mirrors {
 			if err := c.Close(); err != nil {
 				f.t.Error(err)
 			}
@@ -178,10 +178,10 @@ func (v *voter) stop() {
 // Own implements attest.Views.
 func (v *voter) Own(fn func(*fsm.View) error) error { return lend(v.m, fn) }
 
-// Copy implements attest.Views.
-func (v *voter) Copy(origin string, fn func(*fsm.View) error) error {
+// Mirror implements attest.Views.
+func (v *voter) Mirror(origin string, fn func(*fsm.View) error) error {
 	v.mu.Lock()
-	c := v.copies[origin]
+	c := v.mirrors[origin]
 	v.mu.Unlock()
 	if c == nil {
 		return nil
@@ -301,13 +301,13 @@ func (z *zone) followed() {
 func (v *voter) follow(z *zone) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	c := v.copies[z.name]
+	c := v.mirrors[z.name]
 	if c == nil {
 		var err error
 		if c, err = fsm.Open(store.NewMemory(), fsm.Config{Region: z.name, Document: z.f.document}); err != nil {
 			return err
 		}
-		v.copies[z.name] = c
+		v.mirrors[z.name] = c
 	}
 	return lend(z.voters[0].m, func(from *fsm.View) error {
 		return lend(c, func(have *fsm.View) error {

@@ -19,8 +19,8 @@ const (
 	proofsPerAgent       = 15_000
 )
 
-// crew is the agents of one region. Each has an owner of its own.
-type crew struct {
+// agentGroup is the agents of one region. Each has an owner of its own.
+type agentGroup struct {
 	world  *World
 	region string
 	draw   *rand.Rand
@@ -126,19 +126,19 @@ func (s *jobs) pop() (j *job) {
 	return j
 }
 
-// newCrew creates the agents for a number of proofs.
-func newCrew(w *World, region string, proofs int, seed uint64) *crew {
-	c := &crew{world: w, region: region, draw: rand.New(rand.NewPCG(seed, 0))} //nolint:gosec // not a secret
+// newAgentGroup creates the agents for a number of proofs.
+func newAgentGroup(w *World, region string, proofs int, seed uint64) *agentGroup {
+	c := &agentGroup{world: w, region: region, draw: rand.New(rand.NewPCG(seed, 0))} //nolint:gosec // not a secret
 	for i := range min(agentsMax, max(agentsMin, proofs/proofsPerAgent)) {
 		c.agents = append(c.agents, w.newAgent(fmt.Sprintf("worker-%d-of-%s", i, region)))
 	}
-	c.trades.push(&job{script: &trade{crew: c}, home: &c.trades})
+	c.trades.push(&job{script: &trade{agentGroup: c}, home: &c.trades})
 	c.replaceOffender()
 	return c
 }
 
 // prepare makes the region's operator register and pay the agents, which then get licences. It also prepares the first offender.
-func (c *crew) prepare(ctx context.Context) error {
+func (c *agentGroup) prepare(ctx context.Context) error {
 	c.licensedMillis = c.world.wallMillis()
 	var all []*proof
 	for i, a := range c.agents {
@@ -160,7 +160,7 @@ func (c *crew) prepare(ctx context.Context) error {
 }
 
 // mustAccept submits proofs in their order, and returns the receipt of the last one.
-func (c *crew) mustAccept(ctx context.Context, proofs ...*proof) (last *fsm.Receipt, err error) {
+func (c *agentGroup) mustAccept(ctx context.Context, proofs ...*proof) (last *fsm.Receipt, err error) {
 	outcomes, err := c.world.Voters(c.region)[0].Running().Submit(ctx, submissions(proofs))
 	for i := 0; i < len(outcomes) && err == nil; i++ {
 		last, err = &outcomes[i].Receipt, refusal(outcomes[i], nil)
@@ -172,7 +172,7 @@ func (c *crew) mustAccept(ctx context.Context, proofs ...*proof) (last *fsm.Rece
 }
 
 // decided lets a job continue after an answer. For each proof, it reports whether it failed only because an earlier one did.
-func (c *crew) decided(j *job, outcomes []submit.Decided) (follows []bool) {
+func (c *agentGroup) decided(j *job, outcomes []submit.Decided) (follows []bool) {
 	follows, more := []bool{false}, j.script != nil
 	if j.session != nil {
 		follows = j.session.take(outcomes)
@@ -186,19 +186,19 @@ func (c *crew) decided(j *job, outcomes []submit.Decided) (follows []bool) {
 	return follows
 }
 
-func (c *crew) signed(e *pci.Envelope, what purpose) *proof {
+func (c *agentGroup) signed(e *pci.Envelope, what purpose) *proof {
 	return &proof{raw: e.Canonical(), digest: e.Digest(), nonce: e.Nonce, signedMillis: c.world.wallMillis(), purpose: what}
 }
 
-func (c *crew) sign(agent *testfed.Sender, what purpose, action string, data map[string]any, head string, change ...func(*pci.Draft)) *proof {
+func (c *agentGroup) sign(agent *testfed.Sender, what purpose, action string, data map[string]any, head string, change ...func(*pci.Draft)) *proof {
 	agent.NowMillis = c.world.wallMillis()
 	return c.signed(agent.Sign(action, data, head, change...), what)
 }
 
-func (c *crew) register(agent *testfed.Sender) *proof {
+func (c *agentGroup) register(agent *testfed.Sender) *proof {
 	return c.signed(c.world.register(c.region, agent), purposeOther)
 }
 
-func (c *crew) open(agent *testfed.Sender, id string) *proof {
+func (c *agentGroup) open(agent *testfed.Sender, id string) *proof {
 	return c.sign(agent, purposeOther, fsm.ActionSessionOpen, map[string]any{"region": c.region, "session": id}, "")
 }

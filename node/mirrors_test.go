@@ -46,22 +46,22 @@ func awaitRegion(t *testing.T, n *Node, what string, is func(client.RegionStatus
 	return last[0]
 }
 
-func TestAFederationOfOneRegionCopiesNothing(t *testing.T) {
+func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
 	dir, _ := newHome(t)
 	n := startNode(t, dir)
 	awaitReady(t, n)
-	if n.copies.Load() != nil || n.status.Regions() != nil || n.foreignVoters() != nil {
+	if n.mirrors.Load() != nil || n.status.Regions() != nil || n.foreignVoters() != nil {
 		t.Error("there are copies of no region")
 	}
 	closeNode(t, n)
-	if _, err := os.Stat(filepath.Join(dir, home.FolderCopies)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(dir, home.FolderMirrors)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a folder for copies: %v", err)
 	}
 }
 
-// TestACopyIsBuiltAnewFromFellows: a region may have replaced all voters in the document. Only its ledger has the new ones,
+// TestAMirrorIsBuiltAnewFromFellows: a region may have replaced all voters in the document. Only its ledger has the new ones,
 // and only a copy of the ledger shows them. Here the founders of b are gone, and a voter of a has lost its copy.
-func TestACopyIsBuiltAnewFromFellows(t *testing.T) {
+func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 	t.Parallel()
 	fed := testfed.New(2, 3, testfed.Open)
 	var nodes []*Node
@@ -85,7 +85,7 @@ func TestACopyIsBuiltAnewFromFellows(t *testing.T) {
 		closeNode(t, n)
 	}
 	closeNode(t, nodes[5])
-	if err := os.RemoveAll(nodes[5].copyFolder("b")); err != nil {
+	if err := os.RemoveAll(nodes[5].mirrorFolder("b")); err != nil {
 		t.Fatal(err)
 	}
 	last := startNode(t, homes[5], nodes[3].Addresses()...)

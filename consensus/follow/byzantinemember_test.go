@@ -34,9 +34,9 @@ func back(n *mesh, o *origin) {
 	}
 }
 
-// TestALyingMemberDoesNotKeepAnother lets a member follow another member, because it reaches no voter. The other one sends an
+// TestAByzantineMemberDoesNotKeepAnother lets a member follow another member, because it reaches no voter. The other one sends an
 // entry with an invalid signature. The member must refuse it and return to the voters.
-func TestALyingMemberDoesNotKeepAnother(t *testing.T) {
+func TestAByzantineMemberDoesNotKeepAnother(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
 		honest, liar := newOrigin(t, fed, "a").grow(50), newOrigin(t, fed, "a").grow(50).badlySigned()

@@ -19,7 +19,7 @@ import (
 // Two regions of one voter each copy each other. After a restart they continue, and they rebuild damaged copies.
 //
 //test:e2e
-func TestVotersCopyTheOtherRegions(t *testing.T) {
+func TestVotersMirrorTheOtherRegions(t *testing.T) {
 	t.Parallel()
 	fed := testfed.New(2, 1, testfed.Open)
 	homeA, homeB := fed.Home(t, "a", 0), fed.Home(t, "b", 0)
@@ -62,17 +62,17 @@ func TestVotersCopyTheOtherRegions(t *testing.T) {
 		t.Errorf("a sound copy was begun anew: %+v", st)
 	}
 	closeNode(t, b)
-	report, err := offline.FsckCopy(t.Context(), homeB, "a", t.TempDir(), func(string, int64, int64) {})
+	report, err := offline.FsckMirror(t.Context(), homeB, "a", t.TempDir(), func(string, int64, int64) {})
 	if err != nil || report.Entries != size {
 		t.Errorf("fsck of the copy: %+v, %v", report, err)
 	}
 	for _, region := range []string{"b", "../state", "zz"} {
-		if _, err := offline.FsckCopy(t.Context(), homeB, region, t.TempDir(), func(string, int64, int64) {}); err == nil {
+		if _, err := offline.FsckMirror(t.Context(), homeB, region, t.TempDir(), func(string, int64, int64) {}); err == nil {
 			t.Errorf("fsck of a copy of %q", region)
 		}
 	}
 
-	folder := filepath.Join(homeB, home.CopyFolder(fed.Document, "a"))
+	folder := filepath.Join(homeB, home.MirrorFolder(fed.Document, "a"))
 	tables, err := filepath.Glob(filepath.Join(folder, "MANIFEST-*"))
 	if err != nil || len(tables) == 0 {
 		t.Fatalf("%s holds no store: %v", folder, err)
@@ -88,7 +88,7 @@ func TestVotersCopyTheOtherRegions(t *testing.T) {
 	}
 
 	// If attestation cannot read a copy, the copy is checked and the node continues.
-	reading := b.ReadCopy("a", func(*fsm.View) error { return errors.New("checksum mismatch") })
+	reading := b.ReadMirror("a", func(*fsm.View) error { return errors.New("checksum mismatch") })
 	size = submit()
 	if st := awaitRegion(t, b, "b follows on", has(size)); reading != nil || st.Rebuilt != 1 || b.Failure() != nil {
 		t.Errorf("%v, %v: %+v", reading, b.Failure(), st)

@@ -17,8 +17,8 @@ const (
 	DecidedByNone   = "none"
 )
 
-// JudgementBytesMax is the largest body of a question.
-const JudgementBytesMax = ProofBytesMax
+// QuestionBytesMax is the largest body of a question.
+const QuestionBytesMax = ProofBytesMax
 
 // Question describes a proof to judge. The region does not record it.
 type Question struct {
@@ -31,17 +31,17 @@ type Question struct {
 	PolicyHash string          `json:"policy_hash,omitempty" jsonschema:"maxLength=128"` // policy_hash of the proof; default: the one in force
 }
 
-// Judgement says whether a proof would pass on the node that was asked. It is no promise: time, replay, the session's state and the budget
+// Decision says whether a proof would pass on the node that was asked. It is no promise: time, replay, the session's state and the budget
 // are only checked when a proof is applied.
-type Judgement struct {
-	Passed     bool             `json:"passed"`
-	DecidedBy  string           `json:"decided_by"`        // first gate that would refuse the proof, or [DecidedByNone]
-	Ruling     *Ruling          `json:"ruling,omitempty"`  // rule that matched, for a transition to computing
-	Message    string           `json:"message"`           // one sentence for people
-	ToPass     []string         `json:"to_pass,omitempty"` // what to change, for people
-	Region     string           `json:"region,omitempty"`
-	PolicyHash string           `json:"policy_hash"`    // in force
-	Fate       *fate.Assessment `json:"fate,omitempty"` // for a transition
+type Decision struct {
+	Passed     bool                `json:"passed"`
+	DecidedBy  string              `json:"decided_by"`        // first gate that would refuse the proof, or [DecidedByNone]
+	Ruling     *RuleDecision       `json:"ruling,omitempty"`  // rule that matched, for a transition to computing
+	Message    string              `json:"message"`           // one sentence for people
+	ToPass     []string            `json:"to_pass,omitempty"` // what to change, for people
+	Region     string              `json:"region,omitempty"`
+	PolicyHash string              `json:"policy_hash"`    // in force
+	Fate       *fate.ScoreDecision `json:"fate,omitempty"` // for a transition
 	// Agent is the region's record of the agent. It is nil if the agent is not registered.
 	Agent *AgentRecord `json:"agent,omitempty"`
 }

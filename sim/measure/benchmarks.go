@@ -9,8 +9,8 @@ type Run struct {
 	Bounds report.Bounds
 }
 
-// Yardsticks returns the full-size runs.
-func Yardsticks() []Run {
+// Benchmarks returns the full-size runs.
+func Benchmarks() []Run {
 	turns := report.Bounds{WallSeconds: 135, GiB: 5.5}
 	return []Run{
 		{Name: "world", Flags: "--nodes 10000", Bounds: report.Bounds{WallSeconds: 90, WallMoonshot: 60, GiB: 4.8, GiBMoonshot: 3}},

@@ -60,14 +60,16 @@ func (w *World) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follo
 	if _, err := access.Admit(to.ID, invitation); err != nil {
 		t.Fatal(err)
 	}
-	srv := follow.Serve(follow.ServerConfig{Host: liar.host, Access: access, Region: liar.Region, Source: follow.Source{Feed: follow.NewFeed(m.Size()),
-		Age: func() time.Duration { return 0 }, Lend: func(read func(*fsm.View) error) error {
+	srv := follow.Serve(follow.ServerConfig{Host: liar.host, Access: access, Region: liar.Region, Source: follow.Source{
+		Feed: follow.NewFeed(m.Size()),
+		Age:  func() time.Duration { return 0 }, Lend: func(read func(*fsm.View) error) error {
 			v, err := m.View()
 			if err != nil {
 				return err
 			}
 			return errors.Join(read(v), v.Close())
-		}}, Copy: func(string) (follow.Source, bool) { return follow.Source{}, false }, Logger: slog.New(slog.DiscardHandler)})
+		},
+	}, Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false }, Logger: slog.New(slog.DiscardHandler)})
 	if err := liar.host.Network().ClosePeer(to.ID); err != nil { // an open stream would continue to send the true ledger
 		t.Fatal(err)
 	}
@@ -147,7 +149,7 @@ func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 			})
 			return err == nil && certified > 5
 		})
-		w.Liar("a") // the region breaks its promises, so the auditor must ignore it
+		w.MakeByzantine("a") // the region breaks its promises, so the auditor must ignore it
 		for _, n := range w.Voters("a") {
 			if err := n.Stop(); err != nil {
 				t.Fatal(err)
@@ -155,7 +157,7 @@ func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 		}
 		for _, n := range w.Voters("a") {
 			n.disk = newDisk()
-			if err := errors.Join(os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700), n.found(), n.Start(t.Context())); err != nil {
+			if err := errors.Join(os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700), n.bootstrap(), n.Start(t.Context())); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -25,63 +25,63 @@ import (
 
 const opensMax = 4 // copies that are opened or checked at the same time
 
-// ErrCopyUnusable is wrapped by errors of [CopiesConfig.Open] if the data can't be used, because it is damaged or from another program.
+// ErrMirrorUnusable is wrapped by errors of [CopiesConfig.Open] if the data can't be used, because it is damaged or from another program.
 // The copy is then discarded and built again. After other errors, it is opened again later.
-var ErrCopyUnusable = errors.New("this copy cannot be used")
+var ErrMirrorUnusable = errors.New("this copy cannot be used")
 
-// CopyReplica is the replica of a copy.
-type CopyReplica interface {
+// MirrorReplica is the replica of a copy.
+type MirrorReplica interface {
 	Replica
 	// Check verifies all data of the replica. It is called before a whole region is blamed, while the replica doesn't change.
 	Check(ctx context.Context) error
 	Close() error
 }
 
-// OpenCopy opens a copy in a store. It closes the store after an error; otherwise the copy's Close does. The error wraps [ErrCopyUnusable]
+// OpenMirror opens a copy in a store. It closes the store after an error; otherwise the copy's Close does. The error wraps [ErrMirrorUnusable]
 // if the state machine can't continue from the data.
-func OpenCopy(st store.Store, cfg fsm.Config) (CopyReplica, error) {
+func OpenMirror(st store.Store, cfg fsm.Config) (MirrorReplica, error) {
 	m, err := fsm.Open(st, cfg)
 	if err != nil {
 		return nil, errors.Join(unusable(err), st.Close())
 	}
-	return &storedCopy{fsm.Stored{Machine: m, Store: st}, cfg}, nil
+	return &storedMirror{fsm.Stored{Machine: m, Store: st}, cfg}, nil
 }
 
-// unusable wraps an error with [ErrCopyUnusable], unless this machine has run out of resources.
+// unusable wraps an error with [ErrMirrorUnusable], unless this machine has run out of resources.
 func unusable(err error) error {
 	for _, passing := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.ENOSPC, syscall.EDQUOT} {
 		if errors.Is(err, passing) {
 			return err
 		}
 	}
-	return fmt.Errorf("%w: %w", ErrCopyUnusable, err)
+	return fmt.Errorf("%w: %w", ErrMirrorUnusable, err)
 }
 
-// StoreError adds [ErrCopyUnusable] to an error from opening the store of a copy, unless the error is temporary, such as a full disk.
+// StoreError adds [ErrMirrorUnusable] to an error from opening the store of a copy, unless the error is temporary, such as a full disk.
 func StoreError(err error) error {
 	var errno syscall.Errno
 	passing := errors.As(err, &errno) && !errors.Is(err, fs.ErrNotExist)
 	if passing || errors.Is(err, pebblestore.ErrLocked) {
 		return err
 	}
-	return fmt.Errorf("%w: %w", ErrCopyUnusable, err)
+	return fmt.Errorf("%w: %w", ErrMirrorUnusable, err)
 }
 
-type storedCopy struct {
+type storedMirror struct {
 	fsm.Stored
 	cfg fsm.Config
 }
 
-func (c *storedCopy) Check(ctx context.Context) error {
+func (c *storedMirror) Check(ctx context.Context) error {
 	return fsm.Check(ctx, c.Store, c.cfg, func(string, int64, int64) {})
 }
 
-// CopiesConfig configures [Copies].
-type CopiesConfig struct {
+// MirrorsConfig configures [Mirrors].
+type MirrorsConfig struct {
 	Host    host.Host
 	Regions []string // whose ledgers to copy
 	// Open opens the copy of a region, or creates an empty one. It is called concurrently for different regions.
-	Open func(region string) (CopyReplica, error)
+	Open func(region string) (MirrorReplica, error)
 	// Discard removes the data that Open opened. The copy is closed.
 	Discard func(region string) error
 	// Keep returns how many entries of a copy were voted for or certified. It is called if the region has another ledger now. If the region no
@@ -123,55 +123,57 @@ const (
 	rebuildMin = time.Minute // between two times that a copy is discarded; doubled each time
 	rebuildMax = time.Hour
 
-	standbyPace  = 500 * time.Millisecond // between updates of two standbys
-	standbyEvery = 2 * time.Minute        // between updates of one standby when nothing new is certified
+	standbyPace     = 500 * time.Millisecond // between updates of two standbys
+	standbyInterval = 2 * time.Minute        // between updates of one standby when nothing new is certified
 )
 
-// Copies keeps a copy of the ledger and the state of each other region, by executing every entry again. A failure in one region affects
+// Mirrors keeps a copy of the ledger and the state of each other region, by executing every entry again. A failure in one region affects
 // neither the others nor this node. A copy that is damaged or forked is discarded and built again.
-type Copies struct {
-	cfg         CopiesConfig
-	copies      map[string]*Copy
+type Mirrors struct {
+	cfg         MirrorsConfig
+	mirrors     map[string]*Mirror
 	turns       *turns
-	voters      atomic.Pointer[map[peer.ID]p2p.ForeignVoter] // result of Voters; nil after a change of byCopy
+	voters      atomic.Pointer[map[peer.ID]p2p.ForeignVoter] // result of Voters; nil after a change of byMirror
 	opens       chan struct{}                                // semaphore
 	cancel      context.CancelFunc
 	wg          sync.WaitGroup
 	standby     atomic.Bool
 	modeChanged chan struct{} // signals a change of standby; capacity 1
 
-	mu     sync.Mutex
-	byCopy map[string]map[peer.ID]p2p.ForeignVoter // guarded by mu: the voters that each ledger lists
+	mu       sync.Mutex
+	byMirror map[string]map[peer.ID]p2p.ForeignVoter // guarded by mu: the voters that each ledger lists
 }
 
-// NewCopies starts to follow. It doesn't wait until the copies are open.
-func NewCopies(cfg CopiesConfig) *Copies {
+// NewMirrors starts to follow. It doesn't wait until the copies are open.
+func NewMirrors(cfg MirrorsConfig) *Mirrors {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Copies{cfg: cfg, copies: make(map[string]*Copy), turns: newTurns(runtime.GOMAXPROCS(0)), opens: make(chan struct{}, opensMax), cancel: cancel, modeChanged: make(chan struct{}, 1),
-		byCopy: make(map[string]map[peer.ID]p2p.ForeignVoter)}
+	s := &Mirrors{
+		cfg: cfg, mirrors: make(map[string]*Mirror), turns: newTurns(runtime.GOMAXPROCS(0)), opens: make(chan struct{}, opensMax), cancel: cancel, modeChanged: make(chan struct{}, 1),
+		byMirror: make(map[string]map[peer.ID]p2p.ForeignVoter),
+	}
 	s.standby.Store(cfg.Standby)
 	for _, r := range cfg.Regions {
-		s.copies[r] = newCopy(s, r)
+		s.mirrors[r] = newMirror(s, r)
 	}
 	s.wg.Go(func() { s.run(ctx) })
 	return s
 }
 
 // Of returns the copy of a region, or nil.
-func (s *Copies) Of(region string) *Copy { return s.copies[region] }
+func (s *Mirrors) Of(region string) *Mirror { return s.mirrors[region] }
 
 // Status returns the status of all copies, in the order of Regions.
-func (s *Copies) Status() []CopyStatus {
-	list := make([]CopyStatus, 0, len(s.copies))
+func (s *Mirrors) Status() []MirrorStatus {
+	list := make([]MirrorStatus, 0, len(s.mirrors))
 	for _, r := range s.cfg.Regions {
-		list = append(list, s.copies[r].Status())
+		list = append(list, s.mirrors[r].Status())
 	}
 	return list
 }
 
 // Voters returns the voters in the copied ledgers, for [p2p.AccessConfig.Foreign]. The result doesn't depend on the order in which copies
 // were opened. The caller must not change it.
-func (s *Copies) Voters() map[peer.ID]p2p.ForeignVoter {
+func (s *Mirrors) Voters() map[peer.ID]p2p.ForeignVoter {
 	if all := s.voters.Load(); all != nil {
 		return *all
 	}
@@ -179,7 +181,7 @@ func (s *Copies) Voters() map[peer.ID]p2p.ForeignVoter {
 	defer s.mu.Unlock()
 	all := make(map[peer.ID]p2p.ForeignVoter)
 	for _, region := range s.cfg.Regions {
-		for id, v := range s.byCopy[region] {
+		for id, v := range s.byMirror[region] {
 			if others, named := all[id]; named {
 				v = p2p.ForeignVoter{Regions: slices.Concat(others.Regions, v.Regions), Addresses: slices.Concat(others.Addresses, v.Addresses)}
 			}
@@ -191,18 +193,18 @@ func (s *Copies) Voters() map[peer.ID]p2p.ForeignVoter {
 }
 
 // Close stops following and closes all copies.
-func (s *Copies) Close() error {
+func (s *Mirrors) Close() error {
 	s.cancel()
 	s.wg.Wait()
 	var errs []error
-	for _, c := range s.copies {
+	for _, c := range s.mirrors {
 		c.metrics.Unregister()
 		errs = append(errs, c.closeErr)
 	}
 	return errors.Join(errs...)
 }
 
-func (s *Copies) setVoters(region string, voters []fsm.Voter) {
+func (s *Mirrors) setVoters(region string, voters []fsm.Voter) {
 	named, regions := make(map[peer.ID]p2p.ForeignVoter, len(voters)), []string{region}
 	for _, v := range voters {
 		id := p2p.PeerID(v.NodeKey)
@@ -210,13 +212,13 @@ func (s *Copies) setVoters(region string, voters []fsm.Voter) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.byCopy[region] = named
+	s.byMirror[region] = named
 	s.voters.Store(nil) // computed when needed, because many regions change while a node starts
 }
 
 // Source returns the copy of a region for a [Server]. Other voters of this region update their copies from it.
-func (s *Copies) Source(region string) (Source, bool) {
-	c := s.copies[region]
+func (s *Mirrors) Source(region string) (Source, bool) {
+	c := s.mirrors[region]
 	if c == nil {
 		return Source{}, false
 	}

@@ -35,8 +35,8 @@ const (
 	fileMode = 0o600
 )
 
-// foundingText is the content of the file founding, for people who find it.
-const foundingText = `This home may found its region, once. The node deletes this file before its first vote.
+// bootstrapText is the content of the file founding, for people who find it.
+const bootstrapText = `This home may found its region, once. The node deletes this file before its first vote.
 Do not copy it, keep it or put it back: a voter whose disk was lost is replaced with "bizra voter replace".
 `
 
@@ -125,7 +125,7 @@ func (f *Federation) newRegion(s Shape, name string, generation int64) federatio
 		voter, key := fmt.Sprintf("%s-%d", name, i+1), newKey()
 		r.Voters = append(r.Voters, federation.Voter{Name: voter, NodeKey: key.Public(), Addresses: s.Addresses[voter]})
 		keys := map[string]*pci.PrivateKey{home.FileNodeKey: key, home.KeyFile(home.FileLogKey, generation): logKey, home.KeyFile(home.FileCosignKey, generation): cosignKey}
-		f.homes = append(f.homes, newHome{home.Identity{Version: 1, Name: voter, Region: name, Role: home.RoleVoter}, keys, home.FileFounding, []byte(foundingText)})
+		f.homes = append(f.homes, newHome{home.Identity{Version: 1, Name: voter, Region: name, Role: home.RoleVoter}, keys, home.FileBootstrap, []byte(bootstrapText)})
 	}
 	return r
 }

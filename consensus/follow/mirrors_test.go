@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-func TestCopiesFollowEachRegionAndGoOnAfterARestart(t *testing.T) {
+func TestMirrorsFollowEachRegionAndGoOnAfterARestart(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		a := presentOrigin(t, fed).grow(100).seal().grow(5)
@@ -28,10 +28,10 @@ func TestCopiesFollowEachRegionAndGoOnAfterARestart(t *testing.T) {
 		n.add("b1", serves(b.server()))
 		d, reg := newDisks(fed), prometheus.NewPedanticRegistry()
 		regions := map[string][]peer.ID{"a": {"a1"}, "b": {"b1"}}
-		s := startCopies(t, d, told, n, regions, func(c *CopiesConfig) { c.Metrics = reg })
+		s := startMirrors(t, d, told, n, regions, func(c *MirrorsConfig) { c.Metrics = reg })
 		synctest.Wait()
-		copied(t, a, s.Of("a"))
-		copied(t, b, s.Of("b"))
+		mirrored(t, a, s.Of("a"))
+		mirrored(t, b, s.Of("b"))
 		if s.Of("c") != nil {
 			t.Error("a region that is not copied has a copy")
 		}
@@ -43,11 +43,11 @@ func TestCopiesFollowEachRegionAndGoOnAfterARestart(t *testing.T) {
 		if families, err := reg.Gather(); err != nil || len(families) < 12 {
 			t.Errorf("%d metrics: %v", len(families), err)
 		}
-		closeCopies(t, s)
+		closeMirrors(t, s)
 		if families, err := reg.Gather(); err != nil || len(families) != 0 {
 			t.Errorf("%d metrics stayed: %v", len(families), err)
 		}
-		if err := s.Of("a").Read(func(*fsm.View) error { return nil }); !errors.Is(err, ErrNoCopy) {
+		if err := s.Of("a").Read(func(*fsm.View) error { return nil }); !errors.Is(err, ErrNoMirror) {
 			t.Errorf("a read after Close: %v", err)
 		}
 		a.grow(20).seal()
@@ -55,22 +55,22 @@ func TestCopiesFollowEachRegionAndGoOnAfterARestart(t *testing.T) {
 		n.add("a1", func(ctx context.Context, st Stream) error {
 			return relayRequest(serves(a.server()), func(b *requestBody) { from = b.From })(ctx, st)
 		})
-		s = startCopies(t, d, told, n, regions)
+		s = startMirrors(t, d, told, n, regions)
 		synctest.Wait()
-		copied(t, a, s.Of("a"))
+		mirrored(t, a, s.Of("a"))
 		if opened, discarded := d.count("a"); opened != 2 || discarded != 0 || from != 106 {
 			t.Errorf("opened %d times, discarded %d, asked from entry %d on", opened, discarded, from)
 		}
 		if fmt.Sprint(told.executed) != fmt.Sprint(sealsOf(a)) {
 			t.Errorf("executed %v, want %v", told.executed, sealsOf(a))
 		}
-		closeCopies(t, s)
+		closeMirrors(t, s)
 	})
 }
 
-// TestADamagedCopyBlamesItself changes a copy's state. Re-execution then differs from what the origin sends, but the copy must
+// TestADamagedMirrorBlamesItself changes a copy's state. Re-execution then differs from what the origin sends, but the copy must
 // not blame the origin.
-func TestADamagedCopyBlamesItself(t *testing.T) {
+func TestADamagedMirrorBlamesItself(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(50).seal()
@@ -79,33 +79,33 @@ func TestADamagedCopyBlamesItself(t *testing.T) {
 		}
 		d := newDisks(fed)
 		regions := map[string][]peer.ID{"a": {"a1", "a2", "a3"}}
-		s := startCopies(t, d, told, n, regions)
+		s := startMirrors(t, d, told, n, regions)
 		synctest.Wait()
-		copied(t, o, s.Of("a"))
-		closeCopies(t, s)
+		mirrored(t, o, s.Of("a"))
+		closeMirrors(t, s)
 		forgetSession(t, d.stores["a"], "s50")
 		// The origin's next proof opens the same session again. Only the damaged copy accepts that.
 		o.opened--
 		o.apply(fsm.EncodeProofs(o.now, [][]byte{o.proof().Canonical()}))
 		o.grow(5).seal()
-		s = startCopies(t, d, told, n, regions)
+		s = startMirrors(t, d, told, n, regions)
 		pass(2 * time.Minute)
 		if _, discarded := d.count("a"); discarded != 1 {
 			t.Fatalf("the copy was discarded %d times: %+v", discarded, s.Of("a").Status())
 		}
-		copied(t, o, s.Of("a"))
+		mirrored(t, o, s.Of("a"))
 		claims := told.told()
 		if len(claims) != 1 || claims[0].Most() {
 			t.Errorf("refusals of an honest region: %v", claims)
 		}
-		if st := s.Of("a").Status(); st.Rebuilt != 1 || st.Blame != nil || !strings.Contains(st.Error, ErrCopyUnusable.Error()) {
+		if st := s.Of("a").Status(); st.Rebuilt != 1 || st.Blame != nil || !strings.Contains(st.Error, ErrMirrorUnusable.Error()) {
 			t.Errorf("status: %+v", st)
 		}
-		closeCopies(t, s)
+		closeMirrors(t, s)
 	})
 }
 
-func TestARegionThatLiesIsBlamed(t *testing.T) {
+func TestAByzantineRegionIsBlamed(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(50).badlySigned()
@@ -113,7 +113,7 @@ func TestARegionThatLiesIsBlamed(t *testing.T) {
 		b := newOriginAt(t, fed, "b", time.Now().UnixMilli()).grow(10)
 		n.add("b1", serves(b.server()))
 		d := newDisks(fed)
-		s := startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1"}, "b": {"b1"}})
+		s := startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1"}, "b": {"b1"}})
 		pass(time.Hour)
 		st := s.Of("a").Status()
 		if st.Size != 51 || !st.Open || st.Blame == nil || st.Blame.Code != RefusedSignature || st.Rebuilt != 0 {
@@ -124,12 +124,12 @@ func TestARegionThatLiesIsBlamed(t *testing.T) {
 		}
 		b.grow(10)
 		synctest.Wait()
-		copied(t, b, s.Of("b"))
-		closeCopies(t, s)
+		mirrored(t, b, s.Of("b"))
+		closeMirrors(t, s)
 	})
 }
 
-func TestCopiesThatCannotBeUsedAreBuiltAnew(t *testing.T) {
+func TestMirrorsThatCannotBeUsedAreBuiltAnew(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		spoil func(t *testing.T, st store.Store)
@@ -144,27 +144,27 @@ func TestCopiesThatCannotBeUsedAreBuiltAnew(t *testing.T) {
 				n.add("a1", serves(o.server()))
 				d := newDisks(fed)
 				regions := map[string][]peer.ID{"a": {"a1"}}
-				s := startCopies(t, d, told, n, regions)
+				s := startMirrors(t, d, told, n, regions)
 				synctest.Wait()
-				closeCopies(t, s)
+				closeMirrors(t, s)
 				c.spoil(t, d.stores["a"])
-				s = startCopies(t, d, told, n, regions)
+				s = startMirrors(t, d, told, n, regions)
 				pass(time.Second)
-				copied(t, o, s.Of("a"))
+				mirrored(t, o, s.Of("a"))
 				if opened, discarded := d.count("a"); opened != 3 || discarded != 1 || len(told.told()) != 0 {
 					t.Errorf("opened %d times, discarded %d, refusals %v", opened, discarded, told.told())
 				}
 				if st := s.Of("a").Status(); st.Rebuilt != 1 || st.Error == "" || !st.Open {
 					t.Errorf("status: %+v", st)
 				}
-				closeCopies(t, s)
+				closeMirrors(t, s)
 			})
 		})
 	}
 }
 
 // If a copy's disk fails, it is opened again after a pause and checked. Other copies are not delayed.
-func TestACopyWhoseDiskFails(t *testing.T) {
+func TestAMirrorWhoseDiskFails(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		a := presentOrigin(t, fed).grow(20)
@@ -177,11 +177,11 @@ func TestACopyWhoseDiskFails(t *testing.T) {
 			broken, d.wrap = &brokenStore{Store: st}, nil
 			return broken
 		}
-		s := startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1"}})
+		s := startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1"}})
 		synctest.Wait()
-		other := startCopies(t, d, told, n, map[string][]peer.ID{"b": {"b1"}})
+		other := startMirrors(t, d, told, n, map[string][]peer.ID{"b": {"b1"}})
 		synctest.Wait()
-		copied(t, a, s.Of("a"))
+		mirrored(t, a, s.Of("a"))
 		broken.broken = true
 		d.set(func() { d.openErr["a"] = errDisk })
 		a.grow(5)
@@ -190,36 +190,36 @@ func TestACopyWhoseDiskFails(t *testing.T) {
 		if opened, discarded := d.count("a"); opened < 10 || opened > 20 || discarded != 0 || st.Open || !strings.Contains(st.Error, errDisk.Error()) {
 			t.Fatalf("opened %d times in ten minutes, discarded %d: %+v", opened, discarded, st)
 		}
-		if err := s.Of("a").Read(func(*fsm.View) error { return nil }); !errors.Is(err, ErrNoCopy) {
+		if err := s.Of("a").Read(func(*fsm.View) error { return nil }); !errors.Is(err, ErrNoMirror) {
 			t.Errorf("read: %v", err)
 		}
 		b.grow(5)
 		synctest.Wait()
-		copied(t, b, other.Of("b"))
+		mirrored(t, b, other.Of("b"))
 		d.set(func() { d.openErr["a"] = nil })
 		pass(2 * time.Minute)
-		copied(t, a, s.Of("a"))
+		mirrored(t, a, s.Of("a"))
 		if _, discarded := d.count("a"); discarded != 0 || len(told.told()) != 0 {
 			t.Errorf("discarded %d times, refusals %v", discarded, told.told())
 		}
 		if s.Of("a").soundAt != 21 {
 			t.Error("what a failed disk holds was not checked")
 		}
-		closeCopies(t, s)
-		closeCopies(t, other)
+		closeMirrors(t, s)
+		closeMirrors(t, other)
 	})
 }
 
-func TestACopyOfAForkIsBuiltAnewNotTooOften(t *testing.T) {
+func TestAMirrorOfAForkIsBuiltAnewNotTooOften(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(20)
 		forks := []*origin{o.fork(10).grow(30), o.fork(15).grow(50)}
 		n.add("a1", serves(o.server()))
 		d := newDisks(fed)
-		s := startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) { c.avoidFor = time.Second })
+		s := startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) { c.avoidFor = time.Second })
 		synctest.Wait()
-		copied(t, o, s.Of("a"))
+		mirrored(t, o, s.Of("a"))
 		// The region returns another ledger at each request.
 		turn := 0
 		n.add("a1", func(ctx context.Context, st Stream) error {
@@ -228,8 +228,8 @@ func TestACopyOfAForkIsBuiltAnewNotTooOften(t *testing.T) {
 			defer cancel()
 			return serves(forks[turn%2].server())(ctx, st)
 		})
-		closeCopies(t, s)
-		s = startCopies(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *CopiesConfig) { c.avoidFor = time.Second })
+		closeMirrors(t, s)
+		s = startMirrors(t, d, told, n, map[string][]peer.ID{"a": {"a1"}}, func(c *MirrorsConfig) { c.avoidFor = time.Second })
 		pass(10 * time.Hour)
 		if _, discarded := d.count("a"); discarded < 5 || discarded > 17 {
 			t.Errorf("discarded %d times in ten hours", discarded)
@@ -237,40 +237,40 @@ func TestACopyOfAForkIsBuiltAnewNotTooOften(t *testing.T) {
 		if len(told.told()) != 0 {
 			t.Errorf("refusals: %v", told.told())
 		}
-		closeCopies(t, s)
+		closeMirrors(t, s)
 	})
 }
 
 var errBusy = &fs.PathError{Op: "open", Path: "000123.sst", Err: syscall.EMFILE}
 
-// TestACopyOutlastsAMachineThatIsBusy checks that a copy is not discarded if the process has too many open files or no memory.
-func TestACopyOutlastsAMachineThatIsBusy(t *testing.T) {
+// TestAMirrorOutlastsAMachineThatIsBusy checks that a copy is not discarded if the process has too many open files or no memory.
+func TestAMirrorOutlastsAMachineThatIsBusy(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed, told := openFed(), &abroad{}
 		o := presentOrigin(t, fed).grow(20).seal()
 		n.add("a1", serves(o.server()))
 		d := newDisks(fed)
 		regions := map[string][]peer.ID{"a": {"a1"}}
-		s := startCopies(t, d, told, n, regions)
+		s := startMirrors(t, d, told, n, regions)
 		synctest.Wait()
-		copied(t, o, s.Of("a"))
-		closeCopies(t, s)
+		mirrored(t, o, s.Of("a"))
+		closeMirrors(t, s)
 		var reading, looking atomic.Bool
 		d.wrap = func(st store.Store) store.Store { return &busyStore{Store: st, reading: &reading, looking: &looking} }
 		reading.Store(true)
-		s = startCopies(t, d, told, n, regions)
+		s = startMirrors(t, d, told, n, regions)
 		pass(2 * time.Minute)
-		copied(t, o, s.Of("a"))
+		mirrored(t, o, s.Of("a"))
 		if _, discarded := d.count("a"); discarded != 0 || reading.Load() {
 			t.Errorf("opened by a busy machine, a sound copy was discarded %d times", discarded)
 		}
 		looking.Store(true)
 		s.Of("a").Suspect(errDisk)
 		pass(2 * time.Minute)
-		copied(t, o, s.Of("a"))
+		mirrored(t, o, s.Of("a"))
 		if _, discarded := d.count("a"); discarded != 0 || looking.Load() {
 			t.Errorf("looked through by a busy machine, a sound copy was discarded %d times", discarded)
 		}
-		closeCopies(t, s)
+		closeMirrors(t, s)
 	})
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// registeredWithin is how long a question about an unknown agent waits for entries that the region has committed.
-const registeredWithin = time.Second
+// registrationTimeout is how long a question about an unknown agent waits for entries that the region has committed.
+const registrationTimeout = time.Second
 
-// judgement predicts the outcome of a proof. The question is not stored.
-func (s *Server) judgement(r *http.Request, _ args) (*reply, error) {
-	body, release, err := s.readObject(r, "question", wire.JudgementBytesMax)
+// decision predicts the outcome of a proof. The question is not stored.
+func (s *Server) decision(r *http.Request, _ args) (*reply, error) {
+	body, release, err := s.readObject(r, "question", wire.QuestionBytesMax)
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +30,7 @@ func (s *Server) judgement(r *http.Request, _ args) (*reply, error) {
 	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
 		j, err := s.judge(ctx, Stale, &q)
 		if err == nil && j.DecidedBy == wire.DecidedByAgent && j.Agent == nil { // the agent may have just been registered
-			ctx, cancel := context.WithTimeout(ctx, registeredWithin)
+			ctx, cancel := context.WithTimeout(ctx, registrationTimeout)
 			defer cancel()
 			if newer, err := s.judge(ctx, Linearizable, &q); err == nil {
 				j = newer
@@ -40,7 +40,7 @@ func (s *Server) judgement(r *http.Request, _ args) (*reply, error) {
 	})
 }
 
-func (s *Server) judge(ctx context.Context, c Consistency, q *wire.Question) (j *wire.Judgement, err error) {
+func (s *Server) judge(ctx context.Context, c Consistency, q *wire.Question) (j *wire.Decision, err error) {
 	err = s.withView(ctx, c, func(v view) error {
 		doc, err := v.Document()
 		if errors.Is(err, fsm.ErrNotFound) {
@@ -49,7 +49,7 @@ func (s *Server) judge(ctx context.Context, c Consistency, q *wire.Question) (j 
 		if err != nil {
 			return err
 		}
-		now := predict.Standing{Region: v.Region(), Known: true, Open: doc.Constitution.Limits.OpenRegistration, Now: time.Now()}
+		now := predict.AgentStatus{Region: v.Region(), Known: true, Open: doc.Constitution.Limits.OpenRegistration, Now: time.Now()}
 		if now.Agent, err = v.agentRecord(q.AgentID); err != nil && !errors.Is(err, fsm.ErrNotFound) {
 			return err
 		}
@@ -64,7 +64,7 @@ func (s *Server) judge(ctx context.Context, c Consistency, q *wire.Question) (j 
 // readQuestion parses a question as strictly as an envelope. An error is a *pci.Reject.
 func readQuestion(body []byte) (wire.Question, error) {
 	var q wire.Question
-	v, err := pci.Parse(body, pci.Limits{BytesMax: wire.JudgementBytesMax})
+	v, err := pci.Parse(body, pci.Limits{BytesMax: wire.QuestionBytesMax})
 	if err != nil {
 		return q, err
 	}

@@ -38,7 +38,7 @@ func newDisks(fed *testfed.Federation) *disks {
 	return &disks{fed: fed, stores: map[string]store.Store{}, opened: map[string]int{}, discarded: map[string]int{}, openErr: map[string]error{}}
 }
 
-func (d *disks) open(region string) (CopyReplica, error) {
+func (d *disks) open(region string) (MirrorReplica, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.opened[region]++
@@ -52,7 +52,7 @@ func (d *disks) open(region string) (CopyReplica, error) {
 	if d.wrap != nil {
 		st = d.wrap(st)
 	}
-	return OpenCopy(st, fsm.Config{Region: region, Document: documentOf(d.fed.Document)})
+	return OpenMirror(st, fsm.Config{Region: region, Document: documentOf(d.fed.Document)})
 }
 
 func (d *disks) discard(region string) error {
@@ -80,15 +80,17 @@ type noState struct{}
 
 func (noState) View() (*fsm.View, error) { return nil, fsm.ErrNoState }
 
-// copiesConfig returns a configuration that lacks only the regions, their stores and their peers.
-func copiesConfig(h host.Host) CopiesConfig {
-	return CopiesConfig{Host: h, Keep: func(string, *fsm.View) (int64, error) { return 0, nil }, OnExecuted: func(string, *fsm.Seal) {}, OnRefused: func(*Refused) {},
+// mirrorsConfig returns a configuration that lacks only the regions, their stores and their peers.
+func mirrorsConfig(h host.Host) MirrorsConfig {
+	return MirrorsConfig{
+		Host: h, Keep: func(string, *fsm.View) (int64, error) { return 0, nil }, OnExecuted: func(string, *fsm.Seal) {}, OnRefused: func(*Refused) {},
 		Connected: func(peer.ID) bool { return true }, Own: noState{}, Certified: func(string) int64 { return 0 },
-		Pause: func(string) string { return "" }, OnOpened: func(string) {}, Wall: time.Now, OpenEntries: ParseEntries, Logger: quiet()}
+		Pause: func(string) string { return "" }, OnOpened: func(string) {}, Wall: time.Now, OpenEntries: ParseEntries, Logger: quiet(),
+	}
 }
 
-// startCopies copies regions over a mesh. Each region has its own peers.
-func startCopies(t testing.TB, d *disks, told *abroad, n *mesh, byRegion map[string][]peer.ID, change ...func(*CopiesConfig)) *Copies {
+// startMirrors copies regions over a mesh. Each region has its own peers.
+func startMirrors(t testing.TB, d *disks, told *abroad, n *mesh, byRegion map[string][]peer.ID, change ...func(*MirrorsConfig)) *Mirrors {
 	t.Helper()
 	regions := make([]string, 0, len(byRegion))
 	for _, r := range []string{"a", "b", "c"} {
@@ -98,7 +100,7 @@ func startCopies(t testing.TB, d *disks, told *abroad, n *mesh, byRegion map[str
 	}
 	var follow Config
 	told.config(&follow)
-	cfg := copiesConfig(namedHost{id: "follower"})
+	cfg := mirrorsConfig(namedHost{id: "follower"})
 	cfg.Regions, cfg.Open, cfg.Discard, cfg.open = regions, d.open, d.discard, n.open
 	cfg.Peers = func(region string) []peer.ID { return byRegion[region] }
 	cfg.OnExecuted = func(_ string, s *fsm.Seal) { follow.OnExecuted(s) }
@@ -106,11 +108,11 @@ func startCopies(t testing.TB, d *disks, told *abroad, n *mesh, byRegion map[str
 	for _, c := range change {
 		c(&cfg)
 	}
-	return NewCopies(cfg)
+	return NewMirrors(cfg)
 }
 
-// copied fails unless the copy has exactly the origin's ledger.
-func copied(t testing.TB, o *origin, c *Copy) {
+// mirrored fails unless the copy has exactly the origin's ledger.
+func mirrored(t testing.TB, o *origin, c *Mirror) {
 	t.Helper()
 	want, err := o.m.View()
 	if err != nil {
@@ -137,7 +139,7 @@ func copied(t testing.TB, o *origin, c *Copy) {
 	}
 }
 
-func closeCopies(t testing.TB, s *Copies) {
+func closeMirrors(t testing.TB, s *Mirrors) {
 	t.Helper()
 	if err := s.Close(); err != nil {
 		t.Error(err)

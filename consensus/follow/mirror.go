@@ -17,30 +17,30 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// Errors of a [Copy].
+// Errors of a [Mirror].
 var (
-	// ErrNoCopy means that the copy is not open.
-	ErrNoCopy = errors.New("the copy of that region's ledger is not open")
+	// ErrNoMirror means that the copy is not open.
+	ErrNoMirror = errors.New("the copy of that region's ledger is not open")
 
 	errPaused = errors.New("the copy is paused")
 	errKept   = errors.New("the region has rewritten its ledger; this copy is kept, because this region voted for its entries")
 )
 
-// Copy is a copy of another region's ledger and state, computed by executing all entries again. Its methods are safe for concurrent use.
-type Copy struct {
+// Mirror is a copy of another region's ledger and state, computed by executing all entries again. Its methods are safe for concurrent use.
+type Mirror struct {
 	region  string
-	set     *Copies
+	set     *Mirrors
 	feed    *Feed
 	metrics *instrument.Set
 	rebuilt prometheus.Counter
 	signed  expectation
 
-	size      atomic.Int64 // known number of entries; 0 until the copy was opened
-	replicaMu sync.RWMutex // guards replica. The goroutine that opens and closes the replica may read the field without it
-	replica   CopyReplica  // nil while closed
+	size      atomic.Int64  // known number of entries; 0 until the copy was opened
+	replicaMu sync.RWMutex  // guards replica. The goroutine that opens and closes the replica may read the field without it
+	replica   MirrorReplica // nil while closed
 
-	mu         sync.Mutex // guards the fields below
-	status     CopyStatus // without the follower's part
+	mu         sync.Mutex   // guards the fields below
+	status     MirrorStatus // without the follower's part
 	follower   *Follower
 	stop       context.CancelCauseFunc // ends following; nil while the copy does not follow
 	unreadable bool                    // a reader reported an error while the copy was a standby
@@ -58,8 +58,8 @@ type Copy struct {
 	discarding error         // why the copy must be discarded before it is opened
 }
 
-// CopyStatus describes a copy.
-type CopyStatus struct {
+// MirrorStatus describes a copy.
+type MirrorStatus struct {
 	FollowerStatus
 	Region  string
 	Open    bool
@@ -71,8 +71,8 @@ type CopyStatus struct {
 	Blame   *Refused  // what most nodes of the region send although re-execution refuses it; may be nil
 }
 
-func newCopy(s *Copies, region string) *Copy {
-	c := &Copy{region: region, set: s, feed: NewFeed(0), soundAt: -1}
+func newMirror(s *Mirrors, region string) *Mirror {
+	c := &Mirror{region: region, set: s, feed: NewFeed(0), soundAt: -1}
 	c.status.Region = region
 	c.metrics = instrument.New(s.cfg.Metrics, "bizra_copy", of(region))
 	c.rebuilt = c.metrics.Counter("rebuilt_total", "Times that the copy of another region's ledger was discarded and built again.")
@@ -83,7 +83,7 @@ func newCopy(s *Copies, region string) *Copy {
 }
 
 // Status returns the copy's status.
-func (c *Copy) Status() CopyStatus {
+func (c *Mirror) Status() MirrorStatus {
 	c.mu.Lock()
 	st, f := c.status, c.follower
 	c.mu.Unlock()
@@ -95,18 +95,18 @@ func (c *Copy) Status() CopyStatus {
 }
 
 // Read calls fn with the current state.
-func (c *Copy) Read(fn func(*fsm.View) error) error {
+func (c *Mirror) Read(fn func(*fsm.View) error) error {
 	c.replicaMu.RLock()
 	defer c.replicaMu.RUnlock()
 	if c.replica == nil {
-		return fmt.Errorf("region %q: %w", c.region, ErrNoCopy)
+		return fmt.Errorf("region %q: %w", c.region, ErrNoMirror)
 	}
 	return fsm.WithView(c.replica, fn)
 }
 
 // Suspect reports that reading the copy failed. The copy is closed and checked before it is used again. If it is damaged, it is built
 // again.
-func (c *Copy) Suspect(err error) {
+func (c *Mirror) Suspect(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.stop != nil {
@@ -116,7 +116,7 @@ func (c *Copy) Suspect(err error) {
 	c.unreadable = c.status.Open
 }
 
-func (c *Copy) run(ctx context.Context) {
+func (c *Mirror) run(ctx context.Context) {
 	log := c.set.cfg.Logger.With("copy_of", c.region)
 	for ctx.Err() == nil {
 		if c.paused(ctx) {
@@ -150,13 +150,13 @@ func (c *Copy) run(ctx context.Context) {
 }
 
 // waitReadable waits with an open copy. If its region returns with new keys, this copy shows whether it has changed what it recorded.
-func (c *Copy) waitReadable(ctx context.Context, wait time.Duration) {
+func (c *Mirror) waitReadable(ctx context.Context, wait time.Duration) {
 	blame := c.Status().Blame
 	if err := c.openStandby(ctx); err != nil && ctx.Err() == nil {
 		c.failed(err)
 	}
 	if blame != nil { // an opened copy blames nobody
-		c.note(func(st *CopyStatus) { st.Blame = blame })
+		c.note(func(st *MirrorStatus) { st.Blame = blame })
 		c.set.cfg.OnRefused(blame)
 	}
 	_ = periodic.Sleep(ctx, wait) // if ctx has ended, so does the loop
@@ -164,7 +164,7 @@ func (c *Copy) waitReadable(ctx context.Context, wait time.Duration) {
 }
 
 // follow opens the copy and follows until that fails. It reports whether the copy has advanced.
-func (c *Copy) follow(ctx context.Context) (moved bool, err error) {
+func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 	replica, err := c.open(ctx)
 	if err != nil {
 		return false, err
@@ -194,19 +194,21 @@ func (c *Copy) follow(ctx context.Context) (moved bool, err error) {
 	return moved, errors.Join(err, c.detach(replica))
 }
 
-func (c *Copy) followerConfig(replica CopyReplica) Config {
+func (c *Mirror) followerConfig(replica MirrorReplica) Config {
 	cfg := &c.set.cfg
-	return Config{Host: cfg.Host, Region: c.region, Replica: replicaInTurn{replica, c.region, c.set.turns}, Foreign: true,
+	return Config{
+		Host: cfg.Host, Region: c.region, Replica: replicaInTurn{replica, c.region, c.set.turns}, Foreign: true,
 		Peers:      c.peers,
 		OnAdvance:  func(size int64, sealed bool) { c.advanced(replica, size, sealed) },
 		OnExecuted: c.executed,
-		avoidFor:   cfg.avoidFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(c.region, cfg.OpenEntries), Frames: cfg.Frames, Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open}
+		avoidFor:   cfg.avoidFor, Wall: cfg.Wall, OpenEntries: c.set.turns.open(c.region, cfg.OpenEntries), Frames: cfg.Frames, Metrics: cfg.Metrics, Logger: cfg.Logger, open: cfg.open,
+	}
 }
 
 // failed records an error and decides what must happen before the copy is used again.
-func (c *Copy) failed(err error) {
-	c.note(func(st *CopyStatus) { st.Error = cut(err.Error()) })
-	if errors.Is(err, ErrCopyUnusable) || errors.Is(err, ErrForked) {
+func (c *Mirror) failed(err error) {
+	c.note(func(st *MirrorStatus) { st.Error = cut(err.Error()) })
+	if errors.Is(err, ErrMirrorUnusable) || errors.Is(err, ErrForked) {
 		c.discarding = err
 	} else {
 		c.suspect = c.suspect || errors.Is(err, ErrReplica)
@@ -214,7 +216,7 @@ func (c *Copy) failed(err error) {
 }
 
 // rewritten decides about a copy if its region has another ledger now. If the copy must be kept, the region is blamed.
-func (c *Copy) rewritten(ctx context.Context, f *Follower, fork *forked) error {
+func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error {
 	var keep int64
 	var root tlog.Hash
 	err := c.Read(func(v *fsm.View) (err error) {
@@ -234,13 +236,13 @@ func (c *Copy) rewritten(ctx context.Context, f *Follower, fork *forked) error {
 		return ctx.Err()
 	}
 	r := &Refused{Origin: c.region, Index: fork.at, Code: RefusedRewritten, Detail: cut(fork.Error()), Agreeing: fork.agreeing, Peers: fork.peers}
-	c.note(func(st *CopyStatus) { st.Blame = r })
+	c.note(func(st *MirrorStatus) { st.Blame = r })
 	c.set.cfg.OnRefused(r)
 	return fmt.Errorf("%w: %w", errKept, fork.err)
 }
 
 // open opens the replica. If necessary, it discards or checks the replica first.
-func (c *Copy) open(ctx context.Context) (CopyReplica, error) {
+func (c *Mirror) open(ctx context.Context) (MirrorReplica, error) {
 	select {
 	case c.set.opens <- struct{}{}:
 		defer func() { <-c.set.opens }()
@@ -256,7 +258,7 @@ func (c *Copy) open(ctx context.Context) (CopyReplica, error) {
 		c.rebuildIn = min(max(2*c.rebuildIn, rebuildMin), rebuildMax)
 		c.notBefore = time.Now().Add(c.rebuildIn)
 		c.rebuilt.Inc()
-		c.note(func(st *CopyStatus) { st.Rebuilt++; st.Seal, st.Blame = nil, nil })
+		c.note(func(st *MirrorStatus) { st.Rebuilt++; st.Seal, st.Blame = nil, nil })
 	}
 	replica, err := c.set.cfg.Open(c.region)
 	if err != nil {
@@ -271,7 +273,7 @@ func (c *Copy) open(ctx context.Context) (CopyReplica, error) {
 	return replica, nil
 }
 
-func (c *Copy) check(ctx context.Context, replica CopyReplica) error {
+func (c *Mirror) check(ctx context.Context, replica MirrorReplica) error {
 	err := replica.Check(ctx)
 	switch {
 	case err == nil:
@@ -284,7 +286,7 @@ func (c *Copy) check(ctx context.Context, replica CopyReplica) error {
 	}
 }
 
-func (c *Copy) attach(replica CopyReplica, f *Follower, stop context.CancelCauseFunc) {
+func (c *Mirror) attach(replica MirrorReplica, f *Follower, stop context.CancelCauseFunc) {
 	c.replicaMu.Lock()
 	c.replica = replica
 	c.replicaMu.Unlock()
@@ -299,7 +301,7 @@ func (c *Copy) attach(replica CopyReplica, f *Follower, stop context.CancelCause
 	}
 }
 
-func (c *Copy) detach(replica CopyReplica) error {
+func (c *Mirror) detach(replica MirrorReplica) error {
 	c.replicaMu.Lock()
 	c.replica = nil
 	c.replicaMu.Unlock()
@@ -312,7 +314,7 @@ func (c *Copy) detach(replica CopyReplica) error {
 }
 
 // advanced is called after each commit and each seal.
-func (c *Copy) advanced(replica CopyReplica, size int64, sealed bool) {
+func (c *Mirror) advanced(replica MirrorReplica, size int64, sealed bool) {
 	c.size.Store(size)
 	voters, err := fsm.Query(replica, (*fsm.View).Voters)
 	same := func(a, b fsm.Voter) bool { return a.NodeKey == b.NodeKey && slices.Equal(a.Addresses, b.Addresses) }
@@ -320,30 +322,30 @@ func (c *Copy) advanced(replica CopyReplica, size int64, sealed bool) {
 		c.voters = voters
 		c.set.setVoters(c.region, voters)
 	}
-	c.note(func(st *CopyStatus) { st.Blame = nil })
+	c.note(func(st *MirrorStatus) { st.Blame = nil })
 	c.feed.Advance(size, sealed)
 }
 
-func (c *Copy) executed(s *fsm.Seal) {
-	c.note(func(st *CopyStatus) { st.Seal = s })
+func (c *Mirror) executed(s *fsm.Seal) {
+	c.note(func(st *MirrorStatus) { st.Seal = s })
 	c.set.cfg.OnExecuted(c.region, s)
 }
 
 // refused reports what the region sends and re-execution refuses. Before it blames the whole region, it checks the copy.
-func (c *Copy) refused(ctx context.Context, replica CopyReplica, r *Refused) error {
+func (c *Mirror) refused(ctx context.Context, replica MirrorReplica, r *Refused) error {
 	if r.Most() && c.soundAt != replica.Size() {
 		if err := c.check(ctx, replica); err != nil {
 			return err
 		}
 	}
 	if r.Most() {
-		c.note(func(st *CopyStatus) { st.Blame = r })
+		c.note(func(st *MirrorStatus) { st.Blame = r })
 	}
 	c.set.cfg.OnRefused(r)
 	return nil
 }
 
-func (c *Copy) note(change func(*CopyStatus)) {
+func (c *Mirror) note(change func(*MirrorStatus)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change(&c.status)

@@ -17,13 +17,13 @@ import (
 )
 
 const (
-	version      = 1
-	fetchEvery   = 500 * time.Millisecond // at most, and only while somebody asks
-	fetchTimeout = 2 * time.Second
+	version       = 1
+	fetchInterval = 500 * time.Millisecond // at most, and only while somebody asks
+	fetchTimeout  = 2 * time.Second
 )
 
-// Standing says how far a region's ledger has reached the root. It is immutable.
-type Standing struct {
+// Status says how far a region's ledger has reached the root. It is immutable.
+type Status struct {
 	Parent *wire.ParentStatus // nil if the federation is the root
 
 	chain  *certificate.AnchorChain // nil before the first one, and at the root
@@ -33,7 +33,7 @@ type Standing struct {
 }
 
 // Size returns the number of entries in a view that have reached the root.
-func (s *Standing) Size(v *fsm.View) (int64, error) {
+func (s *Status) Size(v *fsm.View) (int64, error) {
 	if s.Parent == nil {
 		return v.CertifiedSize()
 	}
@@ -44,7 +44,7 @@ func (s *Standing) Size(v *fsm.View) (int64, error) {
 }
 
 // Bundle returns the bundle of an entry under the root's certificate. The index must be below [Standing.Size].
-func (s *Standing) Bundle(v *fsm.View, index int64) (*certificate.Bundle, error) {
+func (s *Status) Bundle(v *fsm.View, index int64) (*certificate.Bundle, error) {
 	if s.Parent != nil {
 		entry, err := certificate.Include(v.Ledger(), index, s.Parent.RootSize)
 		return s.chain.Bundle(entry), err
@@ -56,26 +56,26 @@ func (s *Standing) Bundle(v *fsm.View, index int64) (*certificate.Bundle, error)
 	return certificate.NewBundle(v, seal, index)
 }
 
-// Status returns what the node knows without asking another one, or nil if it has no parent's URL.
-func (r *Relay) Status() *wire.ParentStatus {
+// ParentStatus returns what the node knows without asking another one, or nil if it has no parent's URL.
+func (r *Relay) ParentStatus() *wire.ParentStatus {
 	if len(r.clients) == 0 {
 		return nil
 	}
-	return r.standing.Load().Parent
+	return r.status.Load().Parent
 }
 
 // update replaces the standing by a changed copy. The relay must have URLs.
-func (r *Relay) update(change func(*Standing)) {
+func (r *Relay) update(change func(*Status)) {
 	r.writing <- struct{}{}
 	defer func() { <-r.writing }()
-	s := *r.standing.Load()
+	s := *r.status.Load()
 	s.Parent = new(*s.Parent)
 	change(&s)
-	r.standing.Store(&s)
+	r.status.Store(&s)
 }
 
 // accept puts a chain into s if it leads to this ledger, and covers no fewer entries than the present one.
-func (r *Relay) accept(s *Standing, text []byte) error {
+func (r *Relay) accept(s *Status, text []byte) error {
 	chain, err := certificate.ParseAnchorChain(text)
 	if err != nil {
 		return fmt.Errorf("read the chain: %w", err)
@@ -104,19 +104,19 @@ func (r *Relay) accept(s *Standing, text []byte) error {
 	return nil
 }
 
-// Standing returns the leader's standing, or the last one that this node got. It fails only on a member that has never got one.
-func (r *Relay) Standing(ctx context.Context) (*Standing, error) {
+// Status returns the leader's standing, or the last one that this node got. It fails only on a member that has never got one.
+func (r *Relay) Status(ctx context.Context) (*Status, error) {
 	from, voter := r.cfg.Upstream()
 	leading := r.cfg.Leading()
 	if leading && len(r.clients) == 0 {
-		return &Standing{}, nil
+		return &Status{}, nil
 	}
 	var err error
 	if !leading && from != "" {
 		err = r.refresh(ctx, from)
 	}
-	if s := r.standing.Load(); s != nil || voter {
-		return cmp.Or(s, &Standing{}), nil
+	if s := r.status.Load(); s != nil || voter {
+		return cmp.Or(s, &Status{}), nil
 	}
 	return nil, cmp.Or(err, errors.New("no voter has answered"))
 }
@@ -131,32 +131,32 @@ func (r *Relay) refresh(ctx context.Context, from peer.ID) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if time.Since(r.fetched) < fetchEvery {
+	if time.Since(r.fetched) < fetchInterval {
 		return nil
 	}
 	defer func() { r.fetched = time.Now() }()
-	was := cmp.Or(r.standing.Load(), &Standing{})
+	was := cmp.Or(r.status.Load(), &Status{})
 	var res response
 	if err := p2p.Call(ctx, r.cfg.Host, from, p2p.ProtocolAnchors, &request{version, was.digest[:]}, &res); err != nil {
 		return err
 	}
 	next, err := r.merge(was, &res)
-	r.standing.Store(next)
+	r.status.Store(next)
 	return err
 }
 
 // merge returns the standing after another node's answer. The chain, its path and its size change only if the chain passes the check.
-func (r *Relay) merge(was *Standing, res *response) (*Standing, error) {
+func (r *Relay) merge(was *Status, res *response) (*Status, error) {
 	next := *was
 	switch {
 	case res.Parent == nil && len(r.clients) == 0:
-		return &Standing{}, nil
+		return &Status{}, nil
 	case res.Parent == nil:
 		next.Parent = new(*was.Parent)
 		next.Parent.Error = "the leader has no parent: set --parent on all voters"
 		return &next, nil
 	case was.Parent == nil || was.Parent.Name != res.Parent.Name && len(r.clients) == 0:
-		next = Standing{Parent: &wire.ParentStatus{Name: res.Parent.Name}}
+		next = Status{Parent: &wire.ParentStatus{Name: res.Parent.Name}}
 	}
 	res.Parent.Name, res.Parent.RootSize, res.Parent.Path = next.Parent.Name, next.Parent.RootSize, next.Parent.Path
 	if next.Parent = res.Parent; res.Chain == nil {
@@ -182,7 +182,7 @@ func (r *Relay) serve() *p2p.Server {
 		if req.Version != version {
 			return nil, &p2p.Fault{Code: "version", Detail: fmt.Sprintf("version %d of the anchors request is not supported: this node supports version %d", req.Version, version)}
 		}
-		s, err := r.Standing(ctx)
+		s, err := r.Status(ctx)
 		if err != nil {
 			return nil, err
 		}

@@ -21,21 +21,23 @@ const (
 	growthRegions = 20 // as many as 100 nodes allow with five voters each
 )
 
-func newYardsticksCommand() *cobra.Command {
+func newBenchmarksCommand() *cobra.Command {
 	s := &settings{}
 	var known, only []string
-	for _, y := range measure.Yardsticks() {
+	for _, y := range measure.Benchmarks() {
 		known = append(known, y.Name)
 	}
 	known = append(known, growthName)
-	c := &cobra.Command{Use: "yardsticks", Short: "Compare full-size runs with their limits",
+	c := &cobra.Command{
+		Use: "yardsticks", Short: "Compare full-size runs with their limits",
 		Long: `yardsticks makes the default run, and then runs the scenario turns: as it is, for a minute, with 100 turns,
 with 30,000 nodes, and with growing numbers of nodes. It prints each figure with its limit, and exits with 1 if
 one is missed. The limits for wall time are for an idle machine with two processors.`,
 		Example: `  bizra-sim yardsticks
   bizra-sim yardsticks --only world,growth --json`,
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return s.yardsticks(cmd, known, only) }}
+		RunE: func(cmd *cobra.Command, _ []string) error { return s.benchmarks(cmd, known, only) },
+	}
 	f := c.Flags()
 	f.Uint64Var(&s.seed, "seed", 1, "seed for topology, keys, placement and workload")
 	f.BoolVar(&s.json, "json", false, "print JSON")
@@ -44,18 +46,18 @@ one is missed. The limits for wall time are for an idle machine with two process
 	return c
 }
 
-func (s *settings) yardsticks(cmd *cobra.Command, known, only []string) error {
+func (s *settings) benchmarks(cmd *cobra.Command, known, only []string) error {
 	for _, name := range only {
 		if !slices.Contains(known, name) {
 			return usagef("--only %s: it must be one of %s", name, strings.Join(known, ", "))
 		}
 	}
-	var list []report.Yardstick
-	for _, y := range measure.Yardsticks() {
+	var list []report.Benchmark
+	for _, y := range measure.Benchmarks() {
 		if !slices.Contains(only, y.Name) {
 			continue
 		}
-		rep, err := s.yardstickRun(cmd, y.Flags)
+		rep, err := s.benchmarkRun(cmd, y.Flags)
 		if err == nil && !s.json {
 			err = rep.Table(cmd.OutOrStdout())
 		}
@@ -71,22 +73,22 @@ func (s *settings) yardsticks(cmd *cobra.Command, known, only []string) error {
 		}
 		list = append(list, growth)
 	}
-	if err := s.print(cmd, list, func(w io.Writer) error { return report.WriteYardsticks(w, list) }); err != nil {
+	if err := s.print(cmd, list, func(w io.Writer) error { return report.WriteBenchmarks(w, list) }); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(list, func(y report.Yardstick) bool { return !y.Met }) {
+	if slices.ContainsFunc(list, func(y report.Benchmark) bool { return !y.Met }) {
 		return errMissed
 	}
 	return nil
 }
 
 // growth compares runs that differ only in the number of nodes.
-func (s *settings) growth(cmd *cobra.Command) (report.Yardstick, error) {
+func (s *settings) growth(cmd *cobra.Command) (report.Benchmark, error) {
 	var reports []*report.Report
 	for _, nodes := range []int{100, 300, 1000, 3000, 10_000} {
-		rep, err := s.yardstickRun(cmd, fmt.Sprintf("--scenario turns --regions %d --nodes %d", growthRegions, nodes))
+		rep, err := s.benchmarkRun(cmd, fmt.Sprintf("--scenario turns --regions %d --nodes %d", growthRegions, nodes))
 		if err != nil {
-			return report.Yardstick{}, err
+			return report.Benchmark{}, err
 		}
 		reports = append(reports, rep)
 		s.notef(cmd, "%d nodes: %.2f copies of a certificate per node", nodes, rep.Traffic.CopiesPerNodeCertificate)
@@ -94,7 +96,7 @@ func (s *settings) growth(cmd *cobra.Command) (report.Yardstick, error) {
 	return report.MeasureGrowth(reports), nil
 }
 
-func (s *settings) yardstickRun(cmd *cobra.Command, flags string) (*report.Report, error) {
+func (s *settings) benchmarkRun(cmd *cobra.Command, flags string) (*report.Report, error) {
 	s.notef(cmd, "bizra-sim %s", flags)
 	return s.child(cmd, slices.Concat(runFlags(cmd), strings.Fields(flags))...)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func TestFoundingWaitsForAll(t *testing.T) {
+func TestBootstrapWaitsForAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		started := make(chan error, 3)
@@ -33,10 +33,10 @@ func TestFoundingWaitsForAll(t *testing.T) {
 		}
 		for _, id := range c.ids[:2] {
 			n := c.nodes[id]
-			if p := n.current().Phase(); p != PhaseFounding {
+			if p := n.current().Phase(); p != PhaseBootstrap {
 				t.Errorf("%s is %v", id, p)
 			}
-			if there, _ := exists(filepath.Join(n.home, FoundingName)); !there {
+			if there, _ := exists(filepath.Join(n.home, BootstrapName)); !there {
 				t.Errorf("%s has deleted its founding file", id)
 			}
 		}
@@ -49,7 +49,7 @@ func TestFoundingWaitsForAll(t *testing.T) {
 		c.leader(10 * time.Second)
 		c.agree(5 * time.Second)
 		for _, n := range c.nodes {
-			if there, _ := exists(filepath.Join(n.home, FoundingName)); there {
+			if there, _ := exists(filepath.Join(n.home, BootstrapName)); there {
 				t.Errorf("%s still has its founding file", n.id)
 			}
 			if p := n.current().Phase(); p != PhasePast {
@@ -83,7 +83,7 @@ func TestFirstFounderLeadsAtFirst(t *testing.T) {
 	}
 }
 
-func TestFoundingEndsWithItsContext(t *testing.T) {
+func TestBootstrapEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, nil)
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -99,7 +99,7 @@ func (c *cluster) wipe(n *node, founding bool) {
 	c.t.Helper()
 	n.home, n.log = c.t.TempDir(), newFakeLog()
 	if founding {
-		if err := os.WriteFile(filepath.Join(n.home, FoundingName), nil, fileMode); err != nil {
+		if err := os.WriteFile(filepath.Join(n.home, BootstrapName), nil, fileMode); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -109,7 +109,7 @@ func TestWipedVoterDoesNotStart(t *testing.T) {
 	for name, c := range map[string]struct {
 		founding bool
 		want     error
-	}{"nothing left": {false, errNoStore}, "made anew": {true, errPastFounding}} {
+	}{"nothing left": {false, errNoStore}, "made anew": {true, errPastBootstrap}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cl := newCluster(t, 3, nil)
@@ -212,9 +212,14 @@ func TestAddedNodeGrantsNoVoteBeforeItKnowsTheRegion(t *testing.T) {
 			command any
 			want    bool
 		}{
-			{"node-1", nil, true}, {"node-1", &raft.AppendEntriesRequest{}, true}, {"node-1", &raft.InstallSnapshotRequest{}, true},
-			{"node-1", &raft.RequestVoteRequest{}, false}, {"node-1", &raft.RequestPreVoteRequest{}, false}, {"node-1", &raft.TimeoutNowRequest{}, false},
-			{"node-2", &raft.AppendEntriesRequest{}, false}, {"node-2", nil, false},
+			{"node-1", nil, true},
+			{"node-1", &raft.AppendEntriesRequest{}, true},
+			{"node-1", &raft.InstallSnapshotRequest{}, true},
+			{"node-1", &raft.RequestVoteRequest{}, false},
+			{"node-1", &raft.RequestPreVoteRequest{}, false},
+			{"node-1", &raft.TimeoutNowRequest{}, false},
+			{"node-2", &raft.AppendEntriesRequest{}, false},
+			{"node-2", nil, false},
 		} {
 			if got := r.admit(q.from, q.command) == nil; got != q.want {
 				t.Errorf("%s may send %T: %v, want %v", q.from, q.command, got, q.want)
@@ -233,7 +238,7 @@ func TestAddedNodeGrantsNoVoteBeforeItKnowsTheRegion(t *testing.T) {
 
 // Raft's log begins with the founders. If a later voter is the leader when a node is added, the node must still accept its
 // entries, even after a restart.
-func TestAddedNodeLearnsFromALeaderThatDidNotFound(t *testing.T) {
+func TestAddedNodeLearnsFromALeaderThatDidNotBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)
 		c.start()
@@ -287,9 +292,14 @@ func TestVouchedPeerMaySendEntriesOnly(t *testing.T) {
 			command any
 			want    bool
 		}{
-			{"node-9", nil, true}, {"node-9", &raft.AppendEntriesRequest{}, true}, {"node-9", &raft.InstallSnapshotRequest{}, true},
-			{"node-9", &raft.RequestVoteRequest{}, false}, {"node-9", &raft.RequestPreVoteRequest{}, false}, {"node-9", &raft.TimeoutNowRequest{}, false},
-			{"node-8", &raft.AppendEntriesRequest{}, false}, {"node-1", &raft.RequestVoteRequest{}, true},
+			{"node-9", nil, true},
+			{"node-9", &raft.AppendEntriesRequest{}, true},
+			{"node-9", &raft.InstallSnapshotRequest{}, true},
+			{"node-9", &raft.RequestVoteRequest{}, false},
+			{"node-9", &raft.RequestPreVoteRequest{}, false},
+			{"node-9", &raft.TimeoutNowRequest{}, false},
+			{"node-8", &raft.AppendEntriesRequest{}, false},
+			{"node-1", &raft.RequestVoteRequest{}, true},
 		} {
 			if got := r.admit(q.from, q.command) == nil; got != q.want {
 				t.Errorf("%s may send %T: %v, want %v", q.from, q.command, got, q.want)
@@ -301,7 +311,7 @@ func TestVouchedPeerMaySendEntriesOnly(t *testing.T) {
 
 // Each step of founding is interrupted once. The next start must continue, and the node must not be able to vote before the
 // founding file is removed.
-func TestCrashWhileFounding(t *testing.T) {
+func TestCrashWhileBootstrapping(t *testing.T) {
 	crashed := 0
 	for stop := 1; ; stop++ {
 		done := false
@@ -334,7 +344,7 @@ func TestCrashWhileFounding(t *testing.T) {
 				}
 			}
 			c.leader(10 * time.Second)
-			if there, _ := exists(filepath.Join(n.home, FoundingName)); there {
+			if there, _ := exists(filepath.Join(n.home, BootstrapName)); there {
 				t.Errorf("crash at %v: the founding file is still there", steps)
 			}
 			c.stop()

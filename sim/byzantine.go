@@ -18,9 +18,9 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// Liar is a region that lies. It has the region's keys and its voters' hosts and disks. Its nodes run unchanged, but their
+// ByzantineRegion is a region that lies. It has the region's keys and its voters' hosts and disks. Its nodes run unchanged, but their
 // messages can be changed, suppressed or added to.
-type Liar struct {
+type ByzantineRegion struct {
 	Region string
 
 	world       *World
@@ -36,17 +36,17 @@ type Liar struct {
 
 type replacement struct{ from, to []byte }
 
-// Liar turns a region into a liar. From now on, the auditor ignores what its nodes hold.
-func (w *World) Liar(region string) *Liar {
-	l := &Liar{Region: region, world: w, changed: map[uint64]bool{}}
+// MakeByzantine turns a region into a liar. From now on, the auditor ignores what its nodes hold.
+func (w *World) MakeByzantine(region string) *ByzantineRegion {
+	l := &ByzantineRegion{Region: region, world: w, changed: map[uint64]bool{}}
 	for _, n := range w.Nodes(region) {
-		n.liar.Store(l)
+		n.byzantine.Store(l)
 	}
 	return l
 }
 
 // Replace makes the region's nodes replace a text in the ledger that they serve. Both texts must have the same length.
-func (l *Liar) Replace(from, to string) error {
+func (l *ByzantineRegion) Replace(from, to string) error {
 	if len(from) != len(to) || from == "" {
 		return fmt.Errorf("sim: replace %q by %q: the texts must have the same length", from, to)
 	}
@@ -55,7 +55,7 @@ func (l *Liar) Replace(from, to string) error {
 }
 
 // ChangeTimes makes the region's leader write other times into its Raft entries. Nil restores the correct ones.
-func (l *Liar) ChangeTimes(change func(millis int64) int64) {
+func (l *ByzantineRegion) ChangeTimes(change func(millis int64) int64) {
 	if change == nil {
 		l.times.Store(nil)
 		return
@@ -64,7 +64,7 @@ func (l *Liar) ChangeTimes(change func(millis int64) int64) {
 }
 
 // Checkpoint signs an arbitrary checkpoint and returns the message.
-func (l *Liar) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
+func (l *ByzantineRegion) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
 	note, err := checkpoint.Sign(c, l.world.Fed.LogKeys[l.Region])
 	if err != nil {
 		return nil, err
@@ -72,17 +72,17 @@ func (l *Liar) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
 	return l.message(attest.KindCheckpoint, note), nil
 }
 
-func (l *Liar) message(kind attest.Kind, payload []byte) []byte {
+func (l *ByzantineRegion) message(kind attest.Kind, payload []byte) []byte {
 	return (&attest.Message{Kind: kind, Document: l.world.Fed.Document.Version, Payload: payload}).Encode()
 }
 
 // Tell sends messages from one of the region's hosts to every running voter of another region. It returns how many accepted them.
-func (l *Liar) Tell(ctx context.Context, region string, messages ...[]byte) (told int, err error) {
+func (l *ByzantineRegion) Tell(ctx context.Context, region string, messages ...[]byte) (told int, err error) {
 	return l.tellFrom(ctx, l.speaker(), region, messages)
 }
 
 // speaker returns the host of a running voter of the region, or nil. Only the world's goroutine may call it.
-func (l *Liar) speaker() host.Host {
+func (l *ByzantineRegion) speaker() host.Host {
 	running := l.world.runningIn(l.Region)
 	if len(running) == 0 || !running[0].Votes {
 		return nil
@@ -90,7 +90,7 @@ func (l *Liar) speaker() host.Host {
 	return running[0].host
 }
 
-func (l *Liar) tellFrom(ctx context.Context, from host.Host, region string, messages [][]byte) (told int, err error) {
+func (l *ByzantineRegion) tellFrom(ctx context.Context, from host.Host, region string, messages [][]byte) (told int, err error) {
 	if from == nil {
 		return 0, errNotRunning
 	}
@@ -112,7 +112,7 @@ func (l *Liar) tellFrom(ctx context.Context, from host.Host, region string, mess
 }
 
 // changeTimes changes the times in Raft entries that the region's leader appends. The leader also applies and sends these objects.
-func (l *Liar) changeTimes(logs []*raft.Log) error {
+func (l *ByzantineRegion) changeTimes(logs []*raft.Log) error {
 	change := l.times.Load()
 	if change == nil {
 		return nil
@@ -140,7 +140,7 @@ func (l *Liar) changeTimes(logs []*raft.Log) error {
 }
 
 // served returns the bytes that the region's nodes send instead of b.
-func (l *Liar) served(b []byte) []byte {
+func (l *ByzantineRegion) served(b []byte) []byte {
 	r := l.replacement.Load()
 	if r == nil || !bytes.Contains(b, r.from) {
 		return b

@@ -73,10 +73,10 @@ func (n *node) follow(origin string) {
 	if !n.up() || origin == n.zone.name {
 		return
 	}
-	c := n.copies[origin]
+	c := n.mirrors[origin]
 	if c == nil {
 		n.shown(w.regions[origin], "")
-		c = n.copies[origin]
+		c = n.mirrors[origin]
 	}
 	src := w.regions[origin].serves(w, c.source)
 	if src == nil {
@@ -106,7 +106,7 @@ func (n *node) shown(z *zone, fork string) {
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: z.name, Document: n.w.document})
 	n.w.check(err)
 	n.w.t.Cleanup(func() { _ = m.Close() })
-	n.copies[z.name] = &replica{m: m, source: fork}
+	n.mirrors[z.name] = &replica{m: m, source: fork}
 }
 
 // take re-executes the entries of a source that the machine lacks. It stops at an entry that is too far ahead of the clock.

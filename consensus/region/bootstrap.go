@@ -26,9 +26,9 @@ import (
 
 // Names of the marker files in a home.
 const (
-	FoundingName = "founding"
-	addedName    = "added"
-	sendersName  = "senders"
+	BootstrapName = "founding"
+	addedName     = "added"
+	sendersName   = "senders"
 )
 
 // Phase is a voter's progress in founding the region.
@@ -36,10 +36,10 @@ type Phase uint8
 
 // The phases, in their order.
 const (
-	PhaseUnknown  Phase = iota // no store, or not checked yet
-	PhaseFounding              // the founding file exists; the voter has never voted
-	PhaseStarted               // Raft runs; the log has no commands
-	PhasePast                  // the log or the state has commands
+	PhaseUnknown   Phase = iota // no store, or not checked yet
+	PhaseBootstrap              // the founding file exists; the voter has never voted
+	PhaseStarted                // Raft runs; the log has no commands
+	PhasePast                   // the log or the state has commands
 )
 
 type addedMark struct {
@@ -55,7 +55,8 @@ type logState struct {
 func readLogState(log interface {
 	raft.LogStore
 	raft.StableStore
-}, newest *pointer) (logState, error) {
+}, newest *pointer,
+) (logState, error) {
 	var s logState
 	var err error
 	if s.term, err = log.GetUint64([]byte(currentTermKey)); err != nil && !isKeyNotFound(err) {
@@ -73,7 +74,7 @@ func readLogState(log interface {
 	if s.last, err = log.LastIndex(); err != nil {
 		return s, err
 	}
-	s.commands = newest != nil || s.last > foundingScanMax
+	s.commands = newest != nil || s.last > bootstrapScanMax
 	for i := s.first; i <= s.last && s.last > 0 && !s.commands; i++ {
 		var entry raft.Log
 		if err := log.GetLog(i, &entry); err != nil {
@@ -92,7 +93,7 @@ func (r *Region) prepareHome(ctx context.Context) error {
 	if s.commands {
 		r.setPhase(PhasePast)
 	}
-	founding, err := exists(r.path(FoundingName))
+	founding, err := exists(r.path(BootstrapName))
 	if err != nil {
 		return err
 	}
@@ -105,9 +106,9 @@ func (r *Region) prepareHome(ctx context.Context) error {
 	case founding && (s.voted || s.term > bootstrapIndexTerm || s.last > bootstrapIndexTerm || p != nil):
 		// The store has voted, so it belongs to this voter, and the file is a leftover.
 		r.cfg.Logger.Warn("removing a founding file beside a Raft store that is in use")
-		return r.disk.remove(r.path(FoundingName))
+		return r.disk.remove(r.path(BootstrapName))
 	case founding:
-		return r.joinFounding(ctx, s)
+		return r.joinBootstrap(ctx, s)
 	case holds:
 		// Without this file, a node that stopped while it was catching up waits for a voter that it knows.
 		if err := r.readSenders(sendersName); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -122,7 +123,7 @@ func (r *Region) prepareHome(ctx context.Context) error {
 func (r *Region) prepareAdded() error {
 	err := r.readSenders(addedName)
 	if errors.Is(err, os.ErrNotExist) {
-		return r.noStore("it holds neither a Raft store nor the file " + FoundingName)
+		return r.noStore("it holds neither a Raft store nor the file " + BootstrapName)
 	}
 	if err != nil {
 		return fmt.Errorf("the file %s is damaged: remove it and add the node again (%w)", r.path(addedName), errors.Join(err, errNoStore))
@@ -163,12 +164,12 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 	if len(senders) == 0 {
 		return errors.New("start as added: the region's voters are missing")
 	}
-	founding, err := exists(r.path(FoundingName))
+	founding, err := exists(r.path(BootstrapName))
 	if err != nil {
 		return err
 	}
 	if founding {
-		return fmt.Errorf("start as added: %s has the file %s: it belongs to a founding voter", r.cfg.Home, FoundingName)
+		return fmt.Errorf("start as added: %s has the file %s: it belongs to a founding voter", r.cfg.Home, BootstrapName)
 	}
 	b, err := json.Marshal(addedMark{senders})
 	if err != nil {
@@ -197,13 +198,13 @@ func (r *Region) onStored(commands bool) {
 	})
 }
 
-// joinFounding waits for the other founding voters, writes the first entry of the log and deletes the founding file.
-func (r *Region) joinFounding(ctx context.Context, s logState) error {
+// joinBootstrap waits for the other founding voters, writes the first entry of the log and deletes the founding file.
+func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 	if index := r.replica.index.Load(); index > 0 {
-		return r.noStore(fmt.Sprintf("its state is at index %d, so the file %s does not belong here", index, FoundingName))
+		return r.noStore(fmt.Sprintf("its state is at index %d, so the file %s does not belong here", index, BootstrapName))
 	}
-	r.setPhase(PhaseFounding)
-	if err := r.awaitFounders(ctx, PhaseFounding); err != nil {
+	r.setPhase(PhaseBootstrap)
+	if err := r.awaitFounders(ctx, PhaseBootstrap); err != nil {
 		return err
 	}
 	if s.last == 0 {
@@ -218,7 +219,7 @@ func (r *Region) joinFounding(ctx context.Context, s logState) error {
 	if err := r.disk.sync(r.cfg.Home); err != nil {
 		return err
 	}
-	if err := r.disk.remove(r.path(FoundingName)); err != nil {
+	if err := r.disk.remove(r.path(BootstrapName)); err != nil {
 		return err
 	}
 	r.setPhase(PhaseStarted)
@@ -238,8 +239,10 @@ func (r *Region) bootstrap() error {
 	if err := r.disk.step("write the first entry"); err != nil {
 		return err
 	}
-	entry := &raft.Log{Index: bootstrapIndexTerm, Term: bootstrapIndexTerm, Type: raft.LogConfiguration,
-		Data: raft.EncodeConfiguration(r.founders())}
+	entry := &raft.Log{
+		Index: bootstrapIndexTerm, Term: bootstrapIndexTerm, Type: raft.LogConfiguration,
+		Data: raft.EncodeConfiguration(r.founders()),
+	}
 	if err := r.logs.watchedStore.StoreLog(entry); err != nil {
 		return fmt.Errorf("found the Raft log: %w", err)
 	}
@@ -266,9 +269,9 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 			switch {
 			case err != nil:
 				r.cfg.Logger.Debug("a founding voter does not answer yet", "peer", string(id), "error", err)
-			case peer.Phase == PhasePast && least == PhaseFounding:
+			case peer.Phase == PhasePast && least == PhaseBootstrap:
 				return fmt.Errorf("%w: voter %s has proofs in its log, and this home has none. If its disk was lost, replace the voter with `bizra voter replace`",
-					errPastFounding, id)
+					errPastBootstrap, id)
 			case peer.Phase >= least:
 				waiting = slices.DeleteFunc(waiting, func(other raft.ServerID) bool { return other == id })
 			}

@@ -38,7 +38,7 @@ func (w *World) seals(t *testing.T, region string) (seals []*fsm.Seal) {
 // everyVoter reports whether holds returns true for each voter of the honest regions, given its information about a region.
 func (w *World) everyVoter(about string, holds func(st attest.RegionStatus, following client.RegionStatus) bool) bool {
 	for _, n := range w.All() {
-		if !n.Votes || n.liar.Load() != nil || n.Region == about || n.Running() == nil {
+		if !n.Votes || n.byzantine.Load() != nil || n.Region == about || n.Running() == nil {
 			continue
 		}
 		st, err := n.Running().Status()
@@ -59,13 +59,13 @@ func (w *World) everyVoter(about string, holds func(st attest.RegionStatus, foll
 func (w *World) othersGoOn(t *testing.T) {
 	t.Helper()
 	for _, r := range w.Regions() {
-		if w.Voters(r)[0].liar.Load() == nil {
+		if w.Voters(r)[0].byzantine.Load() == nil {
 			w.attested(t, 30*time.Second, r, w.submit(t, r, 1))
 		}
 	}
 }
 
-func tell(t *testing.T, l *Liar, messages ...[]byte) {
+func tell(t *testing.T, l *ByzantineRegion, messages ...[]byte) {
 	t.Helper()
 	for _, r := range l.world.Regions() {
 		if r == l.Region {
@@ -77,7 +77,7 @@ func tell(t *testing.T, l *Liar, messages ...[]byte) {
 	}
 }
 
-func lied(t *testing.T, l *Liar) {
+func lied(t *testing.T, l *ByzantineRegion) {
 	t.Helper()
 	if l.lies.Load() == 0 {
 		t.Fatal("the region has not lied")
@@ -88,7 +88,7 @@ func lied(t *testing.T, l *Liar) {
 func TestAnOriginThatEquivocates(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
-		d := w.Liar("d")
+		d := w.MakeByzantine("d")
 		seals := w.seals(t, "d")
 		other := *seals[len(seals)-1].Checkpoint()
 		other.State[7] ^= 1
@@ -135,7 +135,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 5))
 		before := w.Auditor.Certified("d")
-		w.Liar("d")
+		w.MakeByzantine("d")
 		for _, n := range w.Voters("d") {
 			if err := n.Stop(); err != nil {
 				t.Fatal(err)
@@ -143,7 +143,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 		}
 		for _, n := range w.Voters("d") {
 			n.disk = newDisk()
-			for _, step := range []error{os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700), n.found()} {
+			for _, step := range []error{os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700), n.bootstrap()} {
 				if step != nil {
 					t.Fatal(step)
 				}
@@ -177,7 +177,7 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
 		before := w.Auditor.Certified("d")
-		d := w.Liar("d")
+		d := w.MakeByzantine("d")
 		if err := d.Replace(`"code":6`, `"code":0`); err != nil {
 			t.Fatal(err)
 		}
@@ -204,7 +204,7 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 func TestAnOriginThatStampsAhead(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
-		d := w.Liar("d")
+		d := w.MakeByzantine("d")
 		const ahead = 40 * time.Second
 		d.ChangeTimes(func(millis int64) int64 { return millis + ahead.Milliseconds() })
 		last := w.submit(t, "d", 1)
@@ -231,7 +231,7 @@ func TestAnOriginThatStampsBack(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
 		before := w.Auditor.Certified("d")
-		d := w.Liar("d")
+		d := w.MakeByzantine("d")
 		day := fmt.Sprint(time.Now().UnixMilli())[:5] // an hour and more
 		if err := d.Replace(`"time":`+day, `"time":`+day[:4]+string(day[4]-1)); err != nil {
 			t.Fatal(err)
@@ -256,7 +256,7 @@ func TestARegionThatVotesForEverything(t *testing.T) {
 	withOwnLedgers(t, func(c *Config) { c.Regions = 7 }, func(t *testing.T, w *World) {
 		w.attested(t, 20*time.Second, "f", w.submit(t, "f", 2))
 		before := w.Auditor.Certified("f")
-		f, g := w.Liar("f"), w.Liar("g")
+		f, g := w.MakeByzantine("f"), w.MakeByzantine("g")
 		seals := w.seals(t, "f")
 		false1 := *seals[len(seals)-1].Checkpoint()
 		false1.Size += 5
@@ -296,7 +296,7 @@ func TestOldMessagesReplayed(t *testing.T) {
 				w.attested(t, 20*time.Second, r, w.submit(t, r, 1))
 			}
 		}
-		d := w.Liar("d")
+		d := w.MakeByzantine("d")
 		var old [][]byte
 		for _, s := range w.seals(t, "d") {
 			message, err := d.Checkpoint(s.Checkpoint())

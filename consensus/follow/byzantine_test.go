@@ -142,7 +142,7 @@ func lies() []lie {
 	}
 }
 
-func TestPeersThatLieAreLeftAndNothingFalseIsTaken(t *testing.T) {
+func TestByzantinePeersAreLeftAndNothingFalseIsTaken(t *testing.T) {
 	for _, c := range lies() {
 		t.Run(c.name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, n *mesh) {
@@ -190,8 +190,8 @@ func TestPeersThatLieAreLeftAndNothingFalseIsTaken(t *testing.T) {
 	}
 }
 
-// TestALiarIsAskedAgainOnlyMuchLater has no other peer to ask.
-func TestALiarIsAskedAgainOnlyMuchLater(t *testing.T) {
+// TestAByzantinePeerIsAskedAgainOnlyMuchLater has no other peer to ask.
+func TestAByzantinePeerIsAskedAgainOnlyMuchLater(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()
 		o := newOrigin(t, fed, "a").grow(10)

@@ -19,8 +19,8 @@ const step = `{"effects":[{"does":"delete","what":"files","where":"project","who
 
 const question = `{"agent_id":"alice","action":"session.transition","data":` + step + `,"ihsan_score":0.99,"snr_score":0.95}`
 
-// TestJudgement: a valid question is judged by the constitution, and an invalid one is refused.
-func TestJudgement(t *testing.T) {
+// TestDecision: a valid question is judged by the constitution, and an invalid one is refused.
+func TestDecision(t *testing.T) {
 	s, _ := newServer(t, &fake{}, api.Config{})
 	for _, c := range []struct {
 		name, body, media string
@@ -38,7 +38,7 @@ func TestJudgement(t *testing.T) {
 		{"an odd type", strings.Replace(question, `{`, `{"agent_type":"XXX",`, 1), client.MediaJSON, 400, "PAT or SAT"},
 		{"data at its limit", strings.Replace(question, `"x"`, `"x`+strings.Repeat("x", pci.EnvelopeBytesMax-len(step))+`"`, 1), client.MediaJSON, 200, `"passed":true`},
 		{"data beyond it", strings.Replace(question, `"x"`, `"x`+strings.Repeat("x", pci.EnvelopeBytesMax-len(step)+1)+`"`, 1), client.MediaJSON, 400, "in canonical form"},
-		{"a body beyond the limit", question + strings.Repeat(" ", client.JudgementBytesMax), client.MediaJSON, 413, "more than"},
+		{"a body beyond the limit", question + strings.Repeat(" ", client.QuestionBytesMax), client.MediaJSON, 413, "more than"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var header []string
@@ -79,7 +79,7 @@ func TestClientJudges(t *testing.T) {
 }
 
 // A node that does not know an agent catches up with its region before it says so.
-func TestJudgementOfANewAgent(t *testing.T) {
+func TestDecisionAboutANewAgent(t *testing.T) {
 	f := &fake{size: 1}
 	s, _ := newServer(t, f, api.Config{})
 	for _, c := range []struct {

@@ -1,0 +1,139 @@
+package node
+
+import (
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/p2p"
+)
+
+const (
+	// mirrorsCacheBytes is shared by the stores of all copies. Each gets at least mirrorCacheBytesLeast.
+	mirrorsCacheBytes     = 64 << 20
+	mirrorCacheBytesLeast = 2 << 20
+)
+
+func (n *Node) isStandby() bool { return !n.leads() && follow.UsesStandbys(len(n.Document().Regions)) }
+
+// mirrorOf returns the copy of another region's ledger, or nil.
+func (n *Node) mirrorOf(region string) *follow.Mirror {
+	if copies := n.mirrors.Load(); copies != nil {
+		return copies.Of(region)
+	}
+	return nil
+}
+
+// readLedger reads this node's state or its copy of another region's ledger. It returns [follow.ErrNoMirror] if there is no such copy.
+func (n *Node) readLedger(region string, read func(*fsm.View) error) error {
+	if region == n.home.Identity.Region {
+		return n.Read(read)
+	}
+	if c := n.mirrorOf(region); c != nil {
+		return c.Read(read)
+	}
+	return follow.ErrNoMirror
+}
+
+func (n *Node) startMirrors() {
+	regions := n.access.ForeignRegions()
+	if len(regions) == 0 {
+		return
+	}
+	copies := follow.NewMirrors(follow.MirrorsConfig{
+		Host: n.host, Regions: regions, Open: n.openMirror, Discard: func(region string) error { return n.cfg.Env.RemoveStore(n.mirrorFolder(region)) },
+		Keep: n.keepMirror, Pause: n.pauseMirror, Peers: n.peers.Foreign, Connected: n.connected, Own: n.state,
+		OnExecuted: n.onMirrorSealed, OnRefused: n.onMirrorRefused, OnOpened: func(region string) { n.onMirrorSealed(region, nil) }, Standby: n.isStandby(), LocalVoters: n.roster.LeaderFirst, Certified: n.certificates.Size,
+		Wall: n.cfg.Env.Wall, OpenEntries: n.cfg.Memo.OpenEntries, Frames: n.cfg.Memo.Frames, Metrics: n.registry, Logger: n.log,
+	})
+	n.mirrors.Store(copies)
+	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
+}
+
+// pace implements submit.Config.Pace.
+func (n *Node) pace() float64 {
+	copies := n.mirrors.Load()
+	if copies == nil {
+		return 0
+	}
+	return copies.Pace()
+}
+
+func (n *Node) mirrorSource(region string) (follow.Source, bool) {
+	if c := n.mirrors.Load(); c != nil {
+		return c.Source(region)
+	}
+	return follow.Source{}, false
+}
+
+func (n *Node) mirrorFolder(region string) string {
+	return n.home.Path(home.MirrorFolder(n.Document(), region))
+}
+
+// restartMirrors starts to copy the regions of a new federation document, if it has other regions than the last one.
+func (n *Node) restartMirrors(was *federation.Document) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.ctx.Err() != nil || n.seals.Load() == nil {
+		return // this node is closing, or does not copy yet
+	}
+	if old := n.mirrors.Swap(nil); old != nil {
+		if err := old.Close(); err != nil {
+			n.log.Warn("cannot close the copies of other ledgers", "error", err)
+		}
+	}
+	now := n.Document()
+	for i := range was.Regions {
+		name := was.Regions[i].Name
+		if folder := home.MirrorFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
+			n.certificates.Forget(name)
+			if err := n.cfg.Env.RemoveStore(n.home.Path(folder)); err != nil {
+				n.log.Warn("cannot remove the copy of a ledger that has ended", "region", name, "error", err)
+			}
+		}
+	}
+	n.startMirrors()
+}
+
+func (n *Node) openMirror(region string) (follow.MirrorReplica, error) {
+	dir, cfg := n.mirrorFolder(region), fsm.Config{Region: region, Own: n.Document(), StateVersions: n.cfg.StateVersions}
+	if open := n.cfg.Memo.OpenMirror; open != nil {
+		return open(dir, cfg)
+	}
+	cache := max(mirrorsCacheBytes/(len(n.Document().Regions)-1), mirrorCacheBytesLeast)
+	st, err := n.cfg.Env.OpenStore(dir, pebblestore.Options{Series: fsm.Series(), CacheBytes: int64(cache), Logger: n.log})
+	if err != nil {
+		return nil, follow.StoreError(err)
+	}
+	return follow.OpenMirror(st, cfg)
+}
+
+// keepMirror implements follow.CopiesConfig.Keep.
+func (n *Node) keepMirror(region string, v *fsm.View) (int64, error) {
+	return follow.EntriesToKeep(region, v, n.certificates.Checkpoint(region), attestViews{n}.Own)
+}
+
+// pauseMirror implements follow.CopiesConfig.Pause.
+func (n *Node) pauseMirror(region string) string {
+	return follow.PauseReason(region, n.mirrorFolder(region), n.state, n.freeBytes)
+}
+
+func (n *Node) freeBytes() (int64, error) {
+	measure := n.cfg.Raft.FreeSpace
+	if measure == nil {
+		measure = region.FreeSpace
+	}
+	free, err := measure(n.home.Dir)
+	return free.Bytes, err
+}
+
+func (n *Node) foreignVoters() map[peer.ID]p2p.ForeignVoter {
+	if c := n.mirrors.Load(); c != nil {
+		return c.Voters()
+	}
+	return nil
+}
