@@ -11,11 +11,11 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -31,18 +31,18 @@ func grant(agent string, call int, until int64, once bool) map[string]any {
 }
 
 // owned registers an agent of an owner, as an approver or not.
-func (r *rig) owned(id, owner string, approver bool) *testfed.Sender {
+func (r *rig) owned(id, owner string, approver bool) *fsmtest.Sender {
 	r.t.Helper()
 	a := r.fed.Agent(id, r.now)
 	r.want(pci.Success, r.fed.Operator("a", r.now).Sign("agent.register", map[string]any{
 		"region": "a", "agent_id": id, "agent_type": "PAT",
 		"public_key": fmt.Sprintf("%x", a.Key.Public()), "owner": owner, "approver": approver,
-	}, "", func(d *pci.Draft) { d.Nonce = testfed.Key("owned-" + id).Seed() }))
+	}, "", func(d *pci.Draft) { d.Nonce = fsmtest.Key("owned-" + id).Seed() }))
 	return a
 }
 
 // discard is a step into computing that needs an approval. With "" it names none.
-func discard(a *testfed.Sender, session, head, approval string) *pci.Envelope {
+func discard(a *fsmtest.Sender, session, head, approval string) *pci.Envelope {
 	more := []any{}
 	if approval != "" {
 		more = append(more, "approval", approval)
@@ -51,7 +51,7 @@ func discard(a *testfed.Sender, session, head, approval string) *pci.Envelope {
 }
 
 func TestWhoMayApprove(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss, other := r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("other", "else", true)
 	r.owned("gone", "acme", false)
 	r.operator().do(pci.Success, "agent.revoke", map[string]any{"region": "a", "agent_id": "gone"})
@@ -59,7 +59,7 @@ func TestWhoMayApprove(t *testing.T) {
 	operator.Sign("session.open", open("x"), "") // the count of its nonces is ahead of those used above
 	until := r.now + oneDay
 	for name, c := range map[string]struct {
-		by     *testfed.Sender
+		by     *fsmtest.Sender
 		data   map[string]any
 		code   pci.Code
 		reason string
@@ -88,7 +88,7 @@ func TestWhoMayApprove(t *testing.T) {
 }
 
 func TestApprovalIsUsed(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss, bob := r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("bob", "acme", false)
 	head := r.walk(alice, "s", "active").Head
 	refused := func(env *pci.Envelope, reason string) {
@@ -136,7 +136,7 @@ func TestApprovalIsUsed(t *testing.T) {
 }
 
 func TestApprovalEnds(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss, bob, other := r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("bob", "acme", false), r.owned("other", "else", true)
 	end := func(call int) map[string]any {
 		return map[string]any{"region": "a", "agent_id": "alice", "call": callID(call)}
@@ -178,7 +178,7 @@ func TestApprovalEnds(t *testing.T) {
 
 // The newest approvals are kept. A spent one is dropped before an unused one.
 func TestApprovalsAreBounded(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
 	for i := range fsm.ApprovalsMax {
 		r.want(pci.Success, boss.Sign("approval.grant", grant("alice", i, r.now+oneDay, true), ""))
@@ -198,7 +198,7 @@ func TestApprovalsAreBounded(t *testing.T) {
 func TestApprovalIsSpentOnce(t *testing.T) {
 	retried, spent := 0, 0
 	rapid.Check(t, func(rt *rapid.T) {
-		r := newRig(t, testfed.New(1, 3, testfed.Rules))
+		r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 		alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
 		calls := rapid.IntRange(1, 3).Draw(rt, "calls")
 		var sent []*pci.Envelope
@@ -253,7 +253,7 @@ func standingApproval(agent string, call int, rule string) map[string]any {
 }
 
 func TestStandingApprovalCoversOneRule(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
 	sessions := 0
 	step := func(code pci.Code, reason string, effects ...effect.Effect) *outcome.RuleDecision {
@@ -292,7 +292,7 @@ func TestStandingApprovalCoversOneRule(t *testing.T) {
 }
 
 func TestStandingApprovalsAreBounded(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	r.owned("alice", "acme", false)
 	boss := r.owned("boss", "acme", true)
 	for i := range fsm.StandingApprovalsMax {
@@ -309,7 +309,7 @@ func TestStandingApprovalsAreBounded(t *testing.T) {
 }
 
 // useApproval submits a step that names the approval callID(1), in a new session. The prediction must agree.
-func (r *rig) useApproval(agent *testfed.Sender, effects ...effect.Effect) fsm.Receipt {
+func (r *rig) useApproval(agent *fsmtest.Sender, effects ...effect.Effect) fsm.Receipt {
 	r.t.Helper()
 	id := fmt.Sprint("s", r.index)
 	head := r.walk(agent, id, "active").Head
@@ -344,7 +344,7 @@ func (r *rig) revokeAgent(id string) {
 }
 
 // registerKey registers an agent with the key that it has now.
-func (r *rig) registerKey(agent *testfed.Sender, owner string, approver bool) {
+func (r *rig) registerKey(agent *fsmtest.Sender, owner string, approver bool) {
 	r.t.Helper()
 	r.want(pci.Success, r.byOperator("agent.register", map[string]any{
 		"region": "a", "agent_id": agent.AgentID, "agent_type": "PAT", "owner": owner, "approver": approver,
@@ -352,25 +352,25 @@ func (r *rig) registerKey(agent *testfed.Sender, owner string, approver bool) {
 	}))
 }
 
-func (r *rig) replaceKey(agent *testfed.Sender, approver bool) {
+func (r *rig) replaceKey(agent *fsmtest.Sender, approver bool) {
 	r.t.Helper()
 	r.revokeAgent(agent.AgentID)
-	agent.Key = testfed.Key("a new key")
+	agent.Key = fsmtest.Key("a new key")
 	r.registerKey(agent, "acme", approver)
 }
 
 func TestApprovalsEndWithTheirKeys(t *testing.T) {
 	cases := map[string]struct {
 		byOperator bool
-		change     func(r *rig, agent, signer *testfed.Sender)
+		change     func(r *rig, agent, signer *fsmtest.Sender)
 	}{
-		"the approver is revoked": {change: func(r *rig, _, signer *testfed.Sender) { r.revokeAgent(signer.AgentID) }},
-		"it gets a new key":       {change: func(r *rig, _, signer *testfed.Sender) { r.replaceKey(signer, true) }},
-		"an agent gets its id":    {change: func(r *rig, _, signer *testfed.Sender) { r.replaceKey(signer, false) }},
-		"the agent has a new key": {change: func(r *rig, agent, _ *testfed.Sender) { r.replaceKey(agent, false) }},
-		"the operator is removed": {byOperator: true, change: func(r *rig, _, _ *testfed.Sender) {
+		"the approver is revoked": {change: func(r *rig, _, signer *fsmtest.Sender) { r.revokeAgent(signer.AgentID) }},
+		"it gets a new key":       {change: func(r *rig, _, signer *fsmtest.Sender) { r.replaceKey(signer, true) }},
+		"an agent gets its id":    {change: func(r *rig, _, signer *fsmtest.Sender) { r.replaceKey(signer, false) }},
+		"the agent has a new key": {change: func(r *rig, agent, _ *fsmtest.Sender) { r.replaceKey(agent, false) }},
+		"the operator is removed": {byOperator: true, change: func(r *rig, _, _ *fsmtest.Sender) {
 			r.adopt(r.fed.Next(func(d *federation.Document) {
-				d.Regions[0].Operators = []federation.Key{testfed.Key("successor").Public()}
+				d.Regions[0].Operators = []federation.Key{fsmtest.Key("successor").Public()}
 			}))
 		}},
 	}
@@ -382,7 +382,7 @@ func TestApprovalsEndWithTheirKeys(t *testing.T) {
 	for name, c := range cases {
 		for kind, data := range grants {
 			t.Run(name+"/"+kind, func(t *testing.T) {
-				r := newRig(t, testfed.New(1, 3, testfed.Rules))
+				r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 				alice := r.owned("alice", "acme", false)
 				signer := r.owned("boss", "acme", true)
 				deputy := r.owned("deputy", "acme", true)
@@ -412,7 +412,7 @@ func TestApprovalsEndWithTheirKeys(t *testing.T) {
 // An agent that registered itself is its own owner, until an operator names another one.
 func TestApprovalsEndWithTheOwner(t *testing.T) {
 	openRegistration := func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
-	r := newRig(t, testfed.New(1, 3, testfed.Rules, openRegistration))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules, openRegistration))
 	alice := r.fed.Agent("alice", r.now)
 	r.walk(alice, "first", "active")
 	r.want(pci.Success, r.owned("boss", "alice", true).Sign("approval.grant", standingApproval("alice", 1, "edits"), ""))
@@ -423,7 +423,7 @@ func TestApprovalsEndWithTheOwner(t *testing.T) {
 }
 
 func TestAStolenKeyBlocksNoOtherApprover(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice := r.owned("alice", "acme", false)
 	thief := r.owned("boss", "acme", true)
 	deputy := r.owned("deputy", "acme", true)
@@ -441,7 +441,7 @@ func TestAStolenKeyBlocksNoOtherApprover(t *testing.T) {
 
 // No rule of this region asks about running code, or about a person's memory.
 func TestANamedApprovalIsAlwaysChecked(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice := r.owned("alice", "acme", false)
 	boss := r.owned("boss", "acme", true)
 	wantReason(t, r.useApproval(alice, runsCode), "approval-unknown")

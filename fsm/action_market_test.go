@@ -14,11 +14,11 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -29,8 +29,8 @@ const (
 // trader is a registered agent that has an owner of its own, and the operator of its region.
 type trader struct {
 	r        *rig
-	agent    *testfed.Sender
-	operator *testfed.Sender
+	agent    *fsmtest.Sender
+	operator *fsmtest.Sender
 }
 
 func (r *rig) trader(id string) *trader {
@@ -38,7 +38,7 @@ func (r *rig) trader(id string) *trader {
 	w := &trader{r: r, agent: r.fed.Agent(id, r.now), operator: r.fed.Operator("a", r.now)}
 	key := federation.Key(w.agent.Key.Public())
 	r.want(pci.Success, w.operator.Sign("agent.register", inMarket("agent_id", id, "agent_type", "PAT", "public_key", key.String(), "owner", w.owner()), "",
-		func(d *pci.Draft) { d.Nonce = testfed.Key("nonce-" + id).Seed() }))
+		func(d *pci.Draft) { d.Nonce = fsmtest.Key("nonce-" + id).Seed() }))
 	return w
 }
 
@@ -72,7 +72,7 @@ func (w *trader) reassess(licence, price int64) *pci.Envelope {
 func (w *trader) grant(amount int64) *pci.Envelope {
 	w.operator.NowMillis = w.r.now
 	return w.operator.Sign("market.pay", inMarket("to", w.owner(), "amount_micro", amount), "", func(d *pci.Draft) {
-		d.Nonce = testfed.Key(fmt.Sprintf("grant %d %s", w.r.index, w.owner())).Seed()
+		d.Nonce = fsmtest.Key(fmt.Sprintf("grant %d %s", w.r.index, w.owner())).Seed()
 	})
 }
 
@@ -94,7 +94,7 @@ func (r *rig) market() *fsm.MarketStatus {
 }
 
 func TestMarket(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Market))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 	a, b := r.trader("alice"), r.trader("bob")
 	gpu := func(n int64) map[string]any { return map[string]any{"type": "gpu", "quantity": n} }
 	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
@@ -148,7 +148,7 @@ func TestMarket(t *testing.T) {
 
 // TestNoMarketWithoutRules: if the document gives a region no market, the state has none, and market proofs make no entries.
 func TestNoMarketWithoutRules(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.trader("alice")
 	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
 	size := r.size()
@@ -172,7 +172,7 @@ func TestNoMarketWithoutRules(t *testing.T) {
 }
 
 func TestMarketDataIsChecked(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Market))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 	a := r.trader("alice")
 	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
 	good := map[string]map[string]any{
@@ -231,15 +231,15 @@ func changed(data map[string]any, name string, value any) map[string]any {
 
 // TestMarketComesLater: a document may add a market, and change its numbers as far as the treasury allows. It may not remove the market.
 func TestMarketComesLater(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.trader("alice")
 	r.now += 5 * hour
-	r.adopt(r.fed.Next(testfed.Market))
+	r.adopt(r.fed.Next(fsmtest.Market))
 	if s := r.market(); s.Head.StartMillis != r.now || s.Head.Treasury != 1_000_000*credit {
 		t.Fatalf("founded as %+v", s)
 	}
 	r.want(pci.Success, a.grant(900_000*credit))
-	supply := func(credits int64) *testfed.Federation {
+	supply := func(credits int64) *fsmtest.Federation {
 		return r.fed.Next(func(d *federation.Document) {
 			rules := *d.Regions[0].Market
 			rules.Supply, rules.Capacity[market.GPU] = credits*credit, 32
@@ -274,7 +274,7 @@ func TestMarketComesLater(t *testing.T) {
 // TestMarketThroughTheMachine applies random steps of six owners. Each command conserves the credits, and the Gini coefficient is within
 // its limit after each epoch. A restart and a re-executed ledger give the same market, and altered outcomes are detected.
 func TestMarketThroughTheMachine(t *testing.T) {
-	fed := testfed.New(1, 3, testfed.Market, testfed.Lenient)
+	fed := fsmtest.New(1, 3, fsmtest.Market, fsmtest.Lenient)
 	codes, did := map[pci.Code]int{}, map[string]int64{}
 	met := []pci.Code{pci.Success, pci.RejectADLGiniExceeded, pci.RejectADLNegativeHolding, pci.RejectADLDustAmount, pci.RejectADLInvalidTx}
 	done := []string{"epochs", "lapsed", "revoked", "lowered", "lifted", "paid"}
@@ -401,7 +401,7 @@ func (r *rig) epochsKeepTheLimit(t interface{ Fatalf(string, ...any) }, did map[
 
 // TestForgedEpochsAreRefused: re-execution accepts an epoch only if one is due, and only with the correct result.
 func TestForgedEpochsAreRefused(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Market))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 	a, b := r.trader("alice"), r.trader("bob")
 	for _, w := range []*trader{a, b} {
 		r.want(pci.Success, w.grant(1000*credit))
@@ -451,7 +451,7 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	none := testfed.New(1, 3)
+	none := fsmtest.New(1, 3)
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Own: none.Document})
 	if err != nil {
 		t.Fatal(err)
@@ -466,7 +466,7 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 
 // Epochs are listed newest first, also across long times without a proof, which leave gaps in their numbers.
 func TestEpochsAreListedAcrossGaps(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Market))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 	a := r.trader("alice")
 	for i, hours := range []int64{1, 1, 5 * fsm.PageMax, 1} {
 		r.now += hours * hour
@@ -496,7 +496,7 @@ func TestEpochsAreListedAcrossGaps(t *testing.T) {
 
 // TestSelfRegisteredAgentsHoldNothing: a name costs nothing, so it must not lead to credits or licences.
 func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Market, testfed.Open))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market, fsmtest.Open))
 	alice := r.trader("alice")
 	r.want(pci.Success, alice.grant(1000*credit))
 	r.want(pci.Success, alice.issue("gpu", 4, 5*credit))
@@ -538,7 +538,7 @@ func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
 	register := func(key federation.Key) *pci.Envelope {
 		return alice.operator.Sign("agent.register", inMarket("agent_id", "guest", "agent_type", "PAT", "public_key", key.String(), "owner", guest.owner()), "")
 	}
-	r.want(pci.RejectInvariantFailed, register(testfed.Key("another").Public()))
+	r.want(pci.RejectInvariantFailed, register(fsmtest.Key("another").Public()))
 	r.want(pci.Success, register(guest.agent.Key.Public()))
 	r.want(pci.RejectInvariantFailed, register(guest.agent.Key.Public()))
 	r.want(pci.Success, guest.grant(100*credit))
@@ -548,7 +548,7 @@ func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
 
 // TestRefusalsNameValueAndLimit: whoever is refused for an amount learns both numbers, and can correct it at the next try.
 func TestRefusalsNameValueAndLimit(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Market))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 	a, b := r.trader("alice"), r.trader("bob")
 	r.want(pci.Success, a.grant(1000*credit))
 	r.want(pci.Success, b.grant(10*credit))

@@ -10,10 +10,10 @@ import (
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func textSum(text string) [32]byte { return (&detached.Text{Text: text}).Sum() }
@@ -39,12 +39,12 @@ func memoryRule(decision effect.Verdict, where ...string) func(*federation.Docum
 }
 
 // remember stores a memory, and returns its id.
-func (r *rig) remember(a *testfed.Sender, scope, text string, more ...any) string {
+func (r *rig) remember(a *fsmtest.Sender, scope, text string, more ...any) string {
 	r.t.Helper()
 	return fmt.Sprintf("%x", r.want(pci.Success, a.Sign("memory.store", note(scope, text, more...), "")).Digest)
 }
 
-func forget(a *testfed.Sender, id string) *pci.Envelope {
+func forget(a *fsmtest.Sender, id string) *pci.Envelope {
 	return a.Sign("memory.forget", map[string]any{"region": "a", "memory": id}, "")
 }
 
@@ -58,7 +58,7 @@ func (r *rig) refuses(env *pci.Envelope, reason string) fsm.Receipt {
 }
 
 // forgets checks that forgetting a memory erases exactly some texts, given as "author:text".
-func (r *rig) forgets(a *testfed.Sender, id string, texts ...string) {
+func (r *rig) forgets(a *fsmtest.Sender, id string, texts ...string) {
 	r.t.Helper()
 	list, err := r.m.Erasures(r.want(pci.Success, forget(a, id)).Index)
 	var got, want []fsm.MemoryText
@@ -78,7 +78,7 @@ func (r *rig) forgets(a *testfed.Sender, id string, texts ...string) {
 }
 
 func TestFormOfAMemory(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	var sources []any
 	for i := range memory.SourcesMax + 1 {
@@ -116,9 +116,9 @@ func TestFormOfAMemory(t *testing.T) {
 }
 
 func TestReplacingAMemory(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	alice, twin, bob := r.owned("alice", "ada", false), r.owned("twin", "ada", false), r.owned("bob", "bo", false)
-	replace := func(a *testfed.Sender, scope, id string) *pci.Envelope {
+	replace := func(a *fsmtest.Sender, scope, id string) *pci.Envelope {
 		return a.Sign("memory.store", note(scope, "other", "replaces", id), "")
 	}
 	first := r.remember(alice, "project:p", "v1")
@@ -145,12 +145,12 @@ func TestReplacingAMemory(t *testing.T) {
 }
 
 func TestWhoMayForget(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }))
+	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }))
 	alice, twin, bob := r.owned("alice", "ada", false), r.owned("twin", "ada", false), r.owned("bob", "bo", false)
 	impostor := r.fed.Agent("ada", r.now) // registers itself, with the name of alice's owner
 	own := r.remember(alice, "person", "secret")
 	r.refuses(forget(alice, callID(1)), "memory-unknown")
-	for _, other := range []*testfed.Sender{bob, impostor} {
+	for _, other := range []*fsmtest.Sender{bob, impostor} {
 		r.refuses(forget(other, own), "memory-of-another-owner")
 		r.refuses(other.Sign("memory.store", note("person", "lie", "replaces", own), ""), "memory-scope-differs")
 		r.forgets(other, r.remember(other, "person", "secret"), other.AgentID+":secret") // a copied digest
@@ -162,7 +162,7 @@ func TestWhoMayForget(t *testing.T) {
 
 	// Earlier versions go too, back to one of another owner. Later ones stay.
 	var ids []string
-	for i, a := range []*testfed.Sender{alice, bob, twin, alice, alice} {
+	for i, a := range []*fsmtest.Sender{alice, bob, twin, alice, alice} {
 		var more []any
 		if i > 0 {
 			more = []any{"replaces", ids[i-1]}
@@ -182,7 +182,7 @@ func TestWhoMayForget(t *testing.T) {
 }
 
 func TestTeamMemoryNeedsASignedApproval(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.DefaultRules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.DefaultRules))
 	alice, twin, boss := r.owned("alice", "ada", false), r.owned("twin", "ada", false), r.owned("boss", "ada", true)
 	store := func(scope, text string, more ...any) *pci.Envelope {
 		return alice.Sign("memory.store", note(scope, text, more...), "")
@@ -226,7 +226,7 @@ func TestTeamMemoryNeedsASignedApproval(t *testing.T) {
 }
 
 func TestARuleDeniesAllMemories(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, memoryRule(effect.Deny)))
+	r := newRig(t, fsmtest.New(1, 3, memoryRule(effect.Deny)))
 	alice, boss := r.owned("alice", "ada", false), r.owned("boss", "ada", true)
 	for _, scope := range []string{"person", "project:p", "team:t"} {
 		s := memory.Store{Scope: scope, Text: textSum("x")}
@@ -244,7 +244,7 @@ func TestIDOfAMemorysCall(t *testing.T) {
 }
 
 func TestTheQuotaCountsWhatVotersStoreForAText(t *testing.T) {
-	r := newRig(t, testfed.New(1, 1))
+	r := newRig(t, fsmtest.New(1, 1))
 	alice := r.registered("alice")
 	text := detached.Text{Text: strings.Repeat("😀", memory.TextMax/4)}
 	digest, _ := text.Digest()

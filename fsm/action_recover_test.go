@@ -8,21 +8,21 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // nextGeneration returns the document with which a region continues from a surviving voter.
-func nextGeneration(f *testfed.Federation) *testfed.Federation {
+func nextGeneration(f *fsmtest.Federation) *fsmtest.Federation {
 	return f.Next(func(d *federation.Document) {
 		r := &d.Regions[0]
 		r.Generation = max(r.Generation, 1) + 1
-		r.LogKey, r.CosignKey = testfed.Key(fmt.Sprint("log of generation ", r.Generation)).Public(), testfed.Key(fmt.Sprint("cosign of generation ", r.Generation)).Public()
+		r.LogKey, r.CosignKey = fsmtest.Key(fmt.Sprint("log of generation ", r.Generation)).Public(), fsmtest.Key(fmt.Sprint("cosign of generation ", r.Generation)).Public()
 	})
 }
 
 // recovers returns the proof with which the region continues from a voter's disk.
-func (r *rig) recovers(next *testfed.Federation, survivor federation.Key, change func(data map[string]any)) *pci.Envelope {
+func (r *rig) recovers(next *fsmtest.Federation, survivor federation.Key, change func(data map[string]any)) *pci.Envelope {
 	r.t.Helper()
 	v := r.view()
 	root, err := v.Ledger().Root(r.m.Size())
@@ -33,12 +33,12 @@ func (r *rig) recovers(next *testfed.Federation, survivor federation.Key, change
 	data["survivor"], data["entries"], data["root"] = survivor.String(), r.m.Size(), fmt.Sprintf("%x", root[:])
 	change(data)
 	return r.fed.Operator("a", r.now).Sign(fsm.ActionRegionRecover, data, "", func(d *pci.Draft) {
-		d.Nonce = testfed.Key(fmt.Sprintf("recover %d %v", r.index, data)).Seed()
+		d.Nonce = fsmtest.Key(fmt.Sprintf("recover %d %v", r.index, data)).Seed()
 	})
 }
 
 func TestRegionGoesOnAsItsNextGeneration(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	r.want(pci.Success, a.Sign("session.open", open("s1"), ""))
 	asItIs := func(map[string]any) {}
@@ -68,7 +68,7 @@ func TestRegionGoesOnAsItsNextGeneration(t *testing.T) {
 func TestRecoveryIsRefused(t *testing.T) {
 	for name, c := range map[string]struct {
 		regions int
-		next    func(*testfed.Federation) *testfed.Federation
+		next    func(*fsmtest.Federation) *fsmtest.Federation
 		data    func(map[string]any)
 		code    pci.Code
 		entry   bool
@@ -76,8 +76,8 @@ func TestRecoveryIsRefused(t *testing.T) {
 		"another ledger":                 {1, nextGeneration, func(d map[string]any) { d["root"] = strings.Repeat("0", 64) }, pci.RejectSchema, false},
 		"a longer ledger":                {1, nextGeneration, func(d map[string]any) { d["entries"] = 100 }, pci.RejectSchema, false},
 		"a survivor that is not a voter": {1, nextGeneration, func(d map[string]any) { d["survivor"] = strings.Repeat("0", 64) }, pci.RejectInvariantFailed, true},
-		"the old keys":                   {1, func(f *testfed.Federation) *testfed.Federation { return f.Next(testfed.Stricter) }, func(map[string]any) {}, pci.RejectSchema, false},
-		"a generation left out":          {1, func(f *testfed.Federation) *testfed.Federation { return nextOf(nextGeneration(f), f) }, func(map[string]any) {}, pci.RejectSchema, false},
+		"the old keys":                   {1, func(f *fsmtest.Federation) *fsmtest.Federation { return f.Next(fsmtest.Stricter) }, func(map[string]any) {}, pci.RejectSchema, false},
+		"a generation left out":          {1, func(f *fsmtest.Federation) *fsmtest.Federation { return nextOf(nextGeneration(f), f) }, func(map[string]any) {}, pci.RejectSchema, false},
 		"a document that the other regions did not choose": {3, nextGeneration, func(map[string]any) {}, pci.RejectQuorumFailed, false},
 		"another ledger, in a federation of several regions": {3, nextGeneration, func(d map[string]any) {
 			d["root"] = strings.Repeat("0", 64)
@@ -86,7 +86,7 @@ func TestRecoveryIsRefused(t *testing.T) {
 		}, pci.RejectSchema, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, testfed.New(c.regions, 3))
+			r := newRig(t, fsmtest.New(c.regions, 3))
 			r.registered("alice")
 			next := c.next(r.fed)
 			proof := r.recovers(next, r.fed.Nodes["a"][0].Public(), c.data)
@@ -101,14 +101,14 @@ func TestRecoveryIsRefused(t *testing.T) {
 }
 
 // nextOf returns the next generation, in the next version of the document.
-func nextOf(f, was *testfed.Federation) *testfed.Federation {
+func nextOf(f, was *fsmtest.Federation) *fsmtest.Federation {
 	next := nextGeneration(f)
 	next.Document.Version = was.Document.Version + 1
 	return next
 }
 
 // decided shows the region that regions b, c and d of four have chosen the next document. It returns whether the region adopted it.
-func (r *rig) decided(next *testfed.Federation) (adopted bool) {
+func (r *rig) decided(next *fsmtest.Federation) (adopted bool) {
 	r.t.Helper()
 	v := federation.Vote{Version: next.Document.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
 	step := fsm.DocumentStep{Step: fsm.StepAdopt, Version: v.Version, Round: 1, Digest: v.Digest, Endorsements: endorse(r.fed, v, "b", "c", "d")}
@@ -143,7 +143,7 @@ func TestRegionNeedsNewKeys(t *testing.T) {
 }
 
 func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
-	r := newRig(t, testfed.New(4, 3))
+	r := newRig(t, fsmtest.New(4, 3))
 	alice := r.registered("alice")
 	vote := func(want fsm.RefusalReason) {
 		t.Helper()
@@ -170,16 +170,16 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 
 	// Proofs are accepted, and so is a document that changes something else.
 	r.want(pci.Success, alice.Sign("session.open", open("s1"), ""))
-	if !r.decided(r.fed.Next(testfed.Stricter)) {
+	if !r.decided(r.fed.Next(fsmtest.Stricter)) {
 		t.Fatal("a stricter constitution was not adopted")
 	}
 	needsKeys(true)
 	r.attest(fsm.EncodeTakeLocks(2, nil), fsm.RefusedKeys)
 
-	anew := func(change func(*federation.Region)) *testfed.Federation {
+	anew := func(change func(*federation.Region)) *fsmtest.Federation {
 		return r.fed.Next(func(d *federation.Document) {
 			own := &d.Regions[0]
-			own.Generation, own.LogKey, own.CosignKey = d.Version, testfed.Key("new log").Public(), testfed.Key("new cosign").Public()
+			own.Generation, own.LogKey, own.CosignKey = d.Version, fsmtest.Key("new log").Public(), fsmtest.Key("new cosign").Public()
 			change(own)
 		})
 	}
@@ -198,7 +198,7 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	})) {
 		t.Fatal("the new keys were not adopted")
 	}
-	r.want(pci.Success, r.fed.Agent("alice", r.now).Sign("session.open", open("s2"), "", func(d *pci.Draft) { d.Nonce = testfed.Key("s2").Seed() }))
+	r.want(pci.Success, r.fed.Agent("alice", r.now).Sign("session.open", open("s2"), "", func(d *pci.Draft) { d.Nonce = fsmtest.Key("s2").Seed() }))
 	needsKeys(false)
 	if s, err := r.view().SealAt(r.view().Seals() - 1); err != nil || s.Origin != "test/a/3" {
 		t.Errorf("the checkpoint is %+v, %v; want one of test/a/3", s, err)
@@ -215,12 +215,12 @@ func TestReturningRegionCannotRewriteItsLedger(t *testing.T) {
 		keeps []int64 // each time that it returns
 		bound int64   // entries that it must still have; 0: none
 	}{{[]int64{30}, 20}, {[]int64{15}, 10}, {[]int64{5}, 0}, {[]int64{30, 31}, 20}, {[]int64{30, 19}, 0}} {
-		r := newRig(t, testfed.New(4, 3))
+		r := newRig(t, fsmtest.New(4, 3))
 		ours, fork := newOrigin(t, r.fed, 40, 40, ""), newOrigin(t, r.fed, 40, 5, "'")
 		r.attest(fsm.EncodeVote("b", 1, ours.at(10), nil), "")
 		r.attest(fsm.EncodeVote("b", 1, ours.at(20), ours.proof(10, 20)), "")
 		for _, keeps := range c.keeps {
-			key, cosign := testfed.Key(fmt.Sprint("b returns with ", keeps)), testfed.Key(fmt.Sprint("b votes with ", keeps))
+			key, cosign := fsmtest.Key(fmt.Sprint("b returns with ", keeps)), fsmtest.Key(fmt.Sprint("b votes with ", keeps))
 			next := r.fed.Next(func(d *federation.Document) {
 				b := &d.Regions[1]
 				b.Generation, b.LogKey, b.CosignKey, b.Keeps = d.Version, key.Public(), cosign.Public(), federation.Kept{Entries: keeps}

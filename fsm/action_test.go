@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // actionData is valid payload.data of an action.
@@ -29,7 +29,7 @@ func validData() []actionData {
 	reason := members{"reason": "r"}
 	effects := []any{members{"does": "read", "what": "files", "where": "project"}}
 	cosigners := members{"cosigners": members{"at": start, "signatures": []any{members{"operator": hexKey("z"), "signature": hash + hash}}}}
-	child, _ := fsm.RegisterChildData("a", "c", testfed.NewChild("c", 1).Document)
+	child, _ := fsm.RegisterChildData("a", "c", fsmtest.NewChild("c", 1).Document)
 	return []actionData{
 		{"agent.register", register("z", hexKey("z"), "o"), members{"approver": true}},
 		{"agent.revoke", members{"region": "a", "agent_id": "alice"}, reason},
@@ -55,15 +55,20 @@ func validData() []actionData {
 		{"region.recover", members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash}, cosigners},
 		{"region.recover", members{"region": "a", "survivor": hexKey("a-1"), "entries": 1, "root": hash, "version": 2, "digest": hash}, nil},
 		{"region.voter", members{"region": "a", "op": "remove", "node": hexKey("a-1")}, cosigners},
-		{"region.voter", members{"region": "a", "op": "replace", "node": hexKey("n1"), "name": "n1", "replaces": hexKey("a-1")},
-			members{"addresses": []any{"/ip4/127.0.0.1/tcp/4001"}}},
+		{
+			"region.voter",
+			members{"region": "a", "op": "replace", "node": hexKey("n1"), "name": "n1", "replaces": hexKey("a-1")},
+			members{"addresses": []any{"/ip4/127.0.0.1/tcp/4001"}},
+		},
 		{"session.branch", members{"session": "s", "name": "n"}, reason},
 		{"session.merge", members{"session": "s", "heads": []any{hash, strings.Repeat("1", 64)}}, reason},
 		{"session.open", members{"region": "a", "session": "s"}, members{"agents": []any{"b"}, "reason": "r"}},
 		{"session.rollback", members{"session": "s", "ancestor": hash, "reason": "r"}, nil},
-		{"session.transition", members{"session": "s", "to": "active"}, members{"type": "standard", "reason": "r", "operation": "o", "operation_type": "t",
+		{"session.transition", members{"session": "s", "to": "active"}, members{
+			"type": "standard", "reason": "r", "operation": "o", "operation_type": "t",
 			"intent": "i", "input": members{}, "meta": members{"k": 1}, "effects": effects, "approval": "click", "observation": 0.5, "task": "plan",
-			"use": members{"tokens": 1, "time_ms": 2}, "resource": members{"type": "cpu", "quantity": 1}}},
+			"use": members{"tokens": 1, "time_ms": 2}, "resource": members{"type": "cpu", "quantity": 1},
+		}},
 		{"text.erase", members{"region": "a", "agent_id": "alice"}, reason},
 		{"text.erase", members{"region": "a", "session": "s"}, reason},
 		{"text.erase", members{"region": "a", "texts": []any{hash}}, reason},
@@ -110,7 +115,7 @@ func TestDataOfEveryAction(t *testing.T) {
 }
 
 func (d actionData) tryVariants(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Market))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 	signer := r.registered("alice")
 	if fsm.NeedsOperator(d.action) {
 		signer = r.operator().Sender
@@ -166,7 +171,7 @@ func (d actionData) tryVariants(t *testing.T) {
 
 // TestValuesOfSteps tries members that have the right type and a wrong value.
 func TestValuesOfSteps(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a, head := r.registered("alice"), strings.Repeat("0", 64)
 	for action, d := range map[string]map[string]any{
 		"session.merge":      {"session": "s", "heads": []any{head}},
@@ -176,8 +181,17 @@ func TestValuesOfSteps(t *testing.T) {
 			t.Errorf("%s %v: %v", action, d, rec.Code)
 		}
 	}
-	for _, meta := range []map[string]any{{"description": 1}, {"description": strings.Repeat("x", 4097)}, {"rationale": []any{}}, {"pii_detected": "no"}, {"toxicity_detected": 0},
-		{"ethics_violation": nil}, {"knowledge_gap": "big"}, {"knowledge_gap": 1.01}, {"knowledge_gap": -0.01}} {
+	for _, meta := range []map[string]any{
+		{"description": 1},
+		{"description": strings.Repeat("x", 4097)},
+		{"rationale": []any{}},
+		{"pii_detected": "no"},
+		{"toxicity_detected": 0},
+		{"ethics_violation": nil},
+		{"knowledge_gap": "big"},
+		{"knowledge_gap": 1.01},
+		{"knowledge_gap": -0.01},
+	} {
 		if rec := r.submit(a.Sign("session.transition", to("s", "active", "meta", meta), head))[0]; rec.Code != pci.RejectSchema || rec.HasEntry {
 			t.Errorf("meta %v: %v", meta, rec.Code)
 		}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func (r *rig) inviteData(token string) map[string]any {
@@ -19,7 +19,7 @@ func (r *rig) inviteData(token string) map[string]any {
 // join returns the proof with which a node uses a token now.
 func (r *rig) join(token, node string, change ...func(*pci.Draft)) *pci.Envelope {
 	r.t.Helper()
-	d, err := fsm.JoinDraft(r.fed.Document, "a", testfed.Key(token).Public(), testfed.Key(node))
+	d, err := fsm.JoinDraft(r.fed.Document, "a", fsmtest.Key(token).Public(), fsmtest.Key(node))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func (r *rig) join(token, node string, change ...func(*pci.Draft)) *pci.Envelope
 	for _, c := range change {
 		c(&d)
 	}
-	env, err := pci.Sign(d, testfed.Key(token))
+	env, err := pci.Sign(d, fsmtest.Key(token))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func wantNoEntry(t *testing.T, rec fsm.Receipt, says string) {
 }
 
 func TestATokenIsUsedOnce(t *testing.T) {
-	r := newRig(t, testfed.New(2, 3))
+	r := newRig(t, fsmtest.New(2, 3))
 	op := r.operator()
 	op.do(pci.Success, "member.invite", r.inviteData("token"))
 	first := r.join("token", "first")
@@ -59,8 +59,8 @@ func TestATokenIsUsedOnce(t *testing.T) {
 
 	r.checked()
 	v := r.view()
-	token, err := v.Token(testfed.Key("token").Public())
-	if err != nil || token.Node != testfed.Key("first").Public() || token.Operator != op.Key.Public() || token.UntilMillis != start+1000 {
+	token, err := v.Token(fsmtest.Key("token").Public())
+	if err != nil || token.Node != fsmtest.Key("first").Public() || token.Operator != op.Key.Public() || token.UntilMillis != start+1000 {
 		t.Errorf("the record of the token: %+v, %v", token, err)
 	}
 	if voters, err := v.Voters(); err != nil || len(voters) != 3 {
@@ -69,7 +69,7 @@ func TestATokenIsUsedOnce(t *testing.T) {
 }
 
 func TestATokenExpiresByLogTime(t *testing.T) {
-	r := newRig(t, testfed.New(1, 1))
+	r := newRig(t, fsmtest.New(1, 1))
 	op := r.operator()
 	made := r.submit(op.Sign("member.invite", r.inviteData("early"), ""), op.Sign("member.invite", r.inviteData("late"), ""))[0].TimeMillis
 	at := func(millis int64, token string) fsm.Receipt {
@@ -86,7 +86,7 @@ func TestATokenExpiresByLogTime(t *testing.T) {
 }
 
 func TestJoinsThatAreRefused(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Open))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open))
 	op := r.operator()
 	op.do(pci.Success, "member.invite", r.inviteData("token"))
 	with := func(name, value string) func(*pci.Draft) {
@@ -109,7 +109,7 @@ func TestJoinsThatAreRefused(t *testing.T) {
 		wantNoEntry(t, r.submit(proof)[0], says)
 	}
 	holder := r.fed.Agent("holder", r.now)
-	holder.Key = testfed.Key("token")
+	holder.Key = fsmtest.Key("token")
 	for action, data := range map[string]map[string]any{
 		"member.invite": r.inviteData("second"),
 		"region.voter":  {"region": "a", "op": "add", "node": hexKey("node"), "name": "n"},
@@ -122,8 +122,8 @@ func TestJoinsThatAreRefused(t *testing.T) {
 }
 
 func TestATokenIsForOneFederation(t *testing.T) {
-	r := newRig(t, testfed.New(1, 1))
-	twin := newRig(t, testfed.New(1, 1, func(d *federation.Document) { d.Name = "twin" })) // with the same keys and rules
+	r := newRig(t, fsmtest.New(1, 1))
+	twin := newRig(t, fsmtest.New(1, 1, func(d *federation.Document) { d.Name = "twin" })) // with the same keys and rules
 	invite := r.operator().Sign("member.invite", r.inviteData("token"), "")
 	r.want(pci.Success, invite)
 	wantReason(t, twin.want(pci.RejectInvariantFailed, invite), "document-differs")
@@ -131,10 +131,10 @@ func TestATokenIsForOneFederation(t *testing.T) {
 }
 
 func TestATokenEndsWithItsOperator(t *testing.T) {
-	r := newRig(t, testfed.New(1, 1))
+	r := newRig(t, fsmtest.New(1, 1))
 	r.operator().do(pci.Success, "member.invite", r.inviteData("token"))
 	next := r.fed.Next(func(d *federation.Document) {
-		d.Regions[0].Operators = []federation.Key{testfed.Key("successor").Public()}
+		d.Regions[0].Operators = []federation.Key{fsmtest.Key("successor").Public()}
 	})
 	if rec := r.adopt(next); !rec.Accepted() {
 		t.Fatalf("adopt: %+v", rec)

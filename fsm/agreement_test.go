@@ -9,9 +9,9 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/gate"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestGateAgreesWithTheRegion judges random steps with package gate, as `bizra constitution explain` does, and then submits them to a
@@ -25,10 +25,10 @@ func TestGateAgreesWithTheRegion(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			law := testfed.Constitution(string(constitution.DefaultText()))
+			law := fsmtest.Constitution(string(constitution.DefaultText()))
 			edit(&law)
 			law.Thresholds.MeasuredSNRMargin, law.Breaker.After, law.Limits.RefusalsPerMinute = 1, 1_000_000, 1_000_000
-			r := newRig(t, testfed.New(1, 3, func(d *federation.Document) { d.Constitution = law }))
+			r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution = law }))
 			w := r.worker("alice")
 			random := rand.New(rand.NewPCG(1, 2))
 			decided := map[gate.DecidedBy]int{}

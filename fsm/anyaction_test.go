@@ -12,8 +12,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // knownActions returns all actions of the state machine. It tries each string in the source that looks like one, so
@@ -35,7 +35,7 @@ func knownActions(t *testing.T) []string {
 	}
 	slices.Sort(names)
 
-	r := newRig(t, testfed.New(1, 1))
+	r := newRig(t, fsmtest.New(1, 1))
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool {
 		return strings.Contains(r.submit(r.byOperator(name, inMarket()))[0].Reason, "is not known here")
 	})
@@ -43,8 +43,10 @@ func knownActions(t *testing.T) []string {
 
 // actions draws the actions of one run: each known one, an unknown one, and more of those that build on each other.
 func (c *chooser) actions(known []string) []string {
-	frequent := []string{"session.transition", "session.transition", "session.transition", "session.open",
-		"memory.store", "session.branch", "session.merge", "approval.grant", "market.issue"}
+	frequent := []string{
+		"session.transition", "session.transition", "session.transition", "session.open",
+		"memory.store", "session.branch", "session.merge", "approval.grant", "market.issue",
+	}
 	more := rapid.SliceOfN(rapid.SampledFrom(frequent), 15, 15).Draw(c.rt, "more actions")
 
 	first := []string{"session.open", "memory.store", "member.invite", "member.join", "\x00"}
@@ -52,7 +54,7 @@ func (c *chooser) actions(known []string) []string {
 }
 
 // sender usually returns a sender that may take the action.
-func (c *chooser) sender(action string) *testfed.Sender {
+func (c *chooser) sender(action string) *fsmtest.Sender {
 	switch {
 	case rapid.IntRange(0, 3).Draw(c.rt, "any sender") == 3:
 		return rapid.SampledFrom(c.senders).Draw(c.rt, "sender")
@@ -61,7 +63,7 @@ func (c *chooser) sender(action string) *testfed.Sender {
 	case strings.HasPrefix(action, "child."):
 		return c.child.as("a")
 	case action == fsm.ActionMemberJoin:
-		token := c.r.fed.Keyholder(testfed.Key("token"), c.r.now)
+		token := c.r.fed.Keyholder(fsmtest.Key("token"), c.r.now)
 		token.AgentID = fmt.Sprintf("token-%.8x", token.Key.Public())
 		return token
 	}
@@ -80,13 +82,13 @@ func (c *chooser) memoryData(action string) map[string]any {
 }
 
 func (c *chooser) memberData(action string) map[string]any {
-	token := testfed.Key("token").Public()
+	token := fsmtest.Key("token").Public()
 	if action == fsm.ActionMemberInvite {
 		digest := fmt.Sprintf("%x", c.r.fed.Document.Digest())
 		return inMarket("token", fmt.Sprintf("%x", token), "digest", digest, "until", c.count())
 	}
 
-	node := testfed.Key(rapid.SampledFrom([]string{"node", "token", "agent-alice", "a-1"}).Draw(c.rt, "node"))
+	node := fsmtest.Key(rapid.SampledFrom([]string{"node", "token", "agent-alice", "a-1"}).Draw(c.rt, "node"))
 	draft, err := fsm.JoinDraft(c.r.fed.Document, "a", token, node)
 	if err != nil {
 		c.rt.Fatal(err)

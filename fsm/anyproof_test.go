@@ -12,11 +12,11 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestNoProofStopsApply sends proofs of every action with any values that a sender can choose: texts and numbers at their limits, heads
@@ -24,8 +24,10 @@ import (
 // The test fails for a new action until [chooser.data] draws its data.
 func TestNoProofStopsApply(t *testing.T) {
 	words := func(d *federation.Document) { d.Constitution.Composite.Fidelity = constitution.FidelityOfWords }
-	feds := []*testfed.Federation{testfed.New(1, 1, testfed.DefaultRules, testfed.Market, testfed.Lenient),
-		testfed.New(1, 1, testfed.Rules, testfed.Open, testfed.Lenient, words), testfed.New(1, 1, testfed.DefaultRules)}
+	feds := []*fsmtest.Federation{
+		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Market, fsmtest.Lenient),
+		fsmtest.New(1, 1, fsmtest.Rules, fsmtest.Open, fsmtest.Lenient, words), fsmtest.New(1, 1, fsmtest.DefaultRules),
+	}
 	known := knownActions(t)
 	accepted := map[string]int{}
 	recorded := map[string]int{}
@@ -33,8 +35,10 @@ func TestNoProofStopsApply(t *testing.T) {
 		fed := rapid.SampledFrom(feds).Draw(rt, "federation")
 		r := newRig(t, fed)
 		c := &chooser{rt: rt, r: r, heads: []fsm.Receipt{{Details: outcome.Details{Session: "s"}}, {Details: outcome.Details{Session: "t", Head: strings.Repeat("ab", 32)}}}}
-		c.senders = []*testfed.Sender{r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("bob", strings.Repeat("\"", 256), false),
-			fed.Agent("stranger", r.now), fed.Operator("a", r.now)}
+		c.senders = []*fsmtest.Sender{
+			r.owned("alice", "acme", false), r.owned("boss", "acme", true), r.owned("bob", strings.Repeat("\"", 256), false),
+			fed.Agent("stranger", r.now), fed.Operator("a", r.now),
+		}
 		if fed == feds[0] {
 			r.trades("alice", "acme", 8)
 		}
@@ -95,7 +99,7 @@ func TestNoProofStopsApply(t *testing.T) {
 type chooser struct {
 	rt       *rapid.T
 	r        *rig
-	senders  []*testfed.Sender
+	senders  []*fsmtest.Sender
 	child    child
 	memories []string      // ids
 	heads    []fsm.Receipt // that made nodes of sessions
@@ -125,7 +129,7 @@ func (c *chooser) proof(action string) *pci.Envelope {
 		if rapid.IntRange(0, 9).Draw(c.rt, "claims") == 0 {
 			d.IhsanScore, d.SNRScore = c.share(), c.share()
 		}
-		d.Nonce = testfed.Key(fmt.Sprintf("any %d", c.r.index)).Seed()
+		d.Nonce = fsmtest.Key(fmt.Sprintf("any %d", c.r.index)).Seed()
 	})
 }
 
@@ -171,8 +175,10 @@ func (c *chooser) junk() any {
 
 func (c *chooser) effects() []any {
 	all := rapid.SliceOfN(rapid.Custom(func(rt *rapid.T) effect.Effect {
-		return effect.Effect{Does: rapid.SampledFrom(effect.Verbs()).Draw(rt, "does"), What: rapid.SampledFrom(effect.Things()).Draw(rt, "what"),
-			Where: rapid.SampledFrom(effect.Places()).Draw(rt, "where"), Whole: rapid.Bool().Draw(rt, "whole"), Lost: rapid.Bool().Draw(rt, "lost")}
+		return effect.Effect{
+			Does: rapid.SampledFrom(effect.Verbs()).Draw(rt, "does"), What: rapid.SampledFrom(effect.Things()).Draw(rt, "what"),
+			Where: rapid.SampledFrom(effect.Places()).Draw(rt, "where"), Whole: rapid.Bool().Draw(rt, "whole"), Lost: rapid.Bool().Draw(rt, "lost"),
+		}
 	}), 0, rapid.SampledFrom([]int{1, 1, effect.Max}).Draw(c.rt, "effects")).Draw(c.rt, "effects")
 	return asMembers(effect.Normalise(all))
 }

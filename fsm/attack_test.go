@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // countingStore counts reads, and fails those of one prefix.
@@ -39,7 +39,7 @@ func (c *countingStore) Scan(lower, upper []byte, visit func(key, value []byte) 
 	return c.Store.Scan(lower, upper, visit)
 }
 
-func newCountingRig(t *testing.T, fed *testfed.Federation) (*rig, *countingStore) {
+func newCountingRig(t *testing.T, fed *fsmtest.Federation) (*rig, *countingStore) {
 	t.Helper()
 	counting := &countingStore{Store: store.NewMemory()}
 	r := &rig{t: t, fed: fed, st: counting, now: start}
@@ -51,12 +51,13 @@ func newCountingRig(t *testing.T, fed *testfed.Federation) (*rig, *countingStore
 // A failed read must stop this replica. If it refused the proof instead, its outcome would differ from that of the other replicas.
 func TestFailedReadsStopTheReplica(t *testing.T) {
 	for _, prefix := range []string{"Sagent/", "Skey/", "Sspent/", "Svoters", "N"} {
-		r, counting := newCountingRig(t, testfed.New(1, 3, testfed.Open))
+		r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.Open))
 		r.submit(r.fed.Agent("y", r.now).Sign("session.open", open("before"), ""))
 		r.open() // so that nothing is in memory
 		counting.fail = prefix
 		_, err := r.m.Apply([]fsm.Command{{Index: r.index + 1, Term: 1, Data: fsm.EncodeProofs(r.now, [][]byte{
-			r.fed.Agent("x", r.now).Sign("session.open", open("s"), "").Canonical()})}})
+			r.fed.Agent("x", r.now).Sign("session.open", open("s"), "").Canonical(),
+		})}})
 		if !errors.Is(err, fsm.ErrStop) || !errors.Is(err, errDisk) {
 			t.Errorf("with reads of %s failing: %v", prefix, err)
 		}
@@ -65,7 +66,7 @@ func TestFailedReadsStopTheReplica(t *testing.T) {
 
 // Undoing a peer's entries also undoes the document that they named. The next peer's first entry must be a genesis again.
 func TestUndoneGenesisLeavesNothing(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	r.registered("alice")
 	entries, err := r.view().Ledger().Entries(0, r.size(), 1<<20)
 	if err != nil {
@@ -88,7 +89,7 @@ func TestUndoneGenesisLeavesNothing(t *testing.T) {
 }
 
 func TestVotersKeysAreNobodyElses(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	op := r.operator()
 	op.do(pci.Success, "region.voter", map[string]any{"region": "a", "op": "add", "node": hexKey("new-voter"), "name": "a-9"})
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("y", hexKey("new-voter"), "acme")), "key-taken")
@@ -99,7 +100,7 @@ func TestVotersKeysAreNobodyElses(t *testing.T) {
 // This damage does not change the root of the commitment, or does not change the ledger.
 func TestDamageBelowTheRootsIsFound(t *testing.T) {
 	for _, prefix := range []string{"T", "R"} {
-		r := newRig(t, testfed.New(1, 3))
+		r := newRig(t, fsmtest.New(1, 3))
 		a := r.registered("alice")
 		for i := range 20 {
 			r.want(pci.Success, a.Sign("session.open", open(fmt.Sprintf("s%d", i)), ""))
@@ -125,7 +126,7 @@ func TestDamageBelowTheRootsIsFound(t *testing.T) {
 
 // The largest and the deepest envelopes become entries that can be read again.
 func TestExtremeEnvelopesBecomeEntries(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	deep := any(1)
@@ -158,7 +159,7 @@ func TestExtremeEnvelopesBecomeEntries(t *testing.T) {
 // Only RATE_LIMITED limits the number of refused rollbacks, so the cost of one must not grow with the session.
 func TestRollbackToNowhereIsCheap(t *testing.T) {
 	const steps = 256 // that are looked at
-	r, counting := newCountingRig(t, testfed.New(1, 3, testfed.Lenient))
+	r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.Lenient))
 	a := r.registered("alice")
 	rec := r.want(pci.Success, a.Sign("session.open", open("s"), ""))
 	other := r.want(pci.Success, a.Sign("session.open", open("t"), ""))

@@ -9,14 +9,14 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestRegionThatJoinsIsBoundByOthers: a new region votes only after it has taken over the locks of the others, and only for checkpoints
 // that extend them.
 func TestRegionThatJoinsIsBoundByOthers(t *testing.T) {
-	fed := testfed.New(4, 3, testfed.Later(2), func(d *federation.Document) { d.Regions[0].Generation = 2 })
+	fed := fsmtest.New(4, 3, fsmtest.Later(2), func(d *federation.Document) { d.Regions[0].Generation = 2 })
 	o, fork := newOrigin(t, fed, 40, 40, ""), newOrigin(t, fed, 40, 5, "'")
 	before := func(c *checkpoint.Checkpoint) { c.Document, c.DocumentDigest = 1, fed.Document.Previous }
 	invented := o.at(30, before)
@@ -54,7 +54,7 @@ func TestRegionThatJoinsIsBoundByOthers(t *testing.T) {
 
 // TestNoLockIsDroppedForTheLimit: an origin with too many locks gets no votes until a later command has few enough. Other origins are not affected.
 func TestNoLockIsDroppedForTheLimit(t *testing.T) {
-	fed := testfed.New(4, 3, testfed.Later(2))
+	fed := fsmtest.New(4, 3, fsmtest.Later(2))
 	o := newOrigin(t, fed, 40, 40, "")
 	var notes [][]byte
 	var proofs []tlog.TreeProof
@@ -79,12 +79,14 @@ func TestNoLockIsDroppedForTheLimit(t *testing.T) {
 
 // TestCommitWaitsForTheHandover: the next handover relies on complete reports from the regions that committed.
 func TestCommitWaitsForTheHandover(t *testing.T) {
-	r := newRig(t, testfed.New(4, 1, testfed.Later(2)))
+	r := newRig(t, fsmtest.New(4, 1, fsmtest.Later(2)))
 	vote := federation.Vote{Version: 3, Round: 1, Digest: [32]byte{1}}
 	commits := func() bool {
 		size := r.size()
-		r.apply(fsm.EncodeDocumentStep(r.now, &fsm.DocumentStep{Step: fsm.StepCommit, Version: 3, Round: 1, Digest: vote.Digest,
-			Endorsements: endorse(r.fed, vote, "b", "c", "d")}, nil))
+		r.apply(fsm.EncodeDocumentStep(r.now, &fsm.DocumentStep{
+			Step: fsm.StepCommit, Version: 3, Round: 1, Digest: vote.Digest,
+			Endorsements: endorse(r.fed, vote, "b", "c", "d"),
+		}, nil))
 		return r.size() > size
 	}
 	if commits() {
@@ -100,10 +102,10 @@ func TestCommitWaitsForTheHandover(t *testing.T) {
 // TestNewKeysKeepTheLedger: a region that got new keys is still bound by what it signed before. Its former key signs nothing new, and nobody who
 // stole it can accuse the region.
 func TestNewKeysKeepTheLedger(t *testing.T) {
-	now, then := testfed.Key("new log key"), testfed.New(4, 3).LogKeys["b"]
-	fed := testfed.New(4, 3, testfed.Later(2), func(d *federation.Document) {
+	now, then := fsmtest.Key("new log key"), fsmtest.New(4, 3).LogKeys["b"]
+	fed := fsmtest.New(4, 3, fsmtest.Later(2), func(d *federation.Document) {
 		d.Regions[0].Generation = 2 // it joined, and takes over what others are bound to
-		d.SetKeys(&d.Regions[1], now.Public(), testfed.Key("new cosign key").Public())
+		d.SetKeys(&d.Regions[1], now.Public(), fsmtest.Key("new cosign key").Public())
 	})
 	o, fork := newOrigin(t, fed, 40, 40, ""), newOrigin(t, fed, 40, 5, "'")
 	before := func(c *checkpoint.Checkpoint) { c.Document, c.DocumentDigest = 1, fed.Document.Previous }

@@ -14,21 +14,21 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // origin is a ledger of region b in two forks, whose entries differ from some index on.
 type origin struct {
 	t   testing.TB
-	fed *testfed.Federation
+	fed *fsmtest.Federation
 	log ledger.View
 }
 
-func newOrigin(t testing.TB, fed *testfed.Federation, size, from int64, label string) *origin {
+func newOrigin(t testing.TB, fed *fsmtest.Federation, size, from int64, label string) *origin {
 	t.Helper()
-	return &origin{t, fed, testfed.Fork(size, from, label)}
+	return &origin{t, fed, fsmtest.Fork(size, from, label)}
 }
 
 func (o *origin) at(size int64, change ...func(*checkpoint.Checkpoint)) []byte {
@@ -104,7 +104,7 @@ func (r *rig) lock(origin string) *fsm.Lock {
 }
 
 func TestVoteFollowsFromTheLock(t *testing.T) {
-	fed := testfed.New(4, 3)
+	fed := fsmtest.New(4, 3)
 	o := newOrigin(t, fed, 40, 40, "")
 	fork := newOrigin(t, fed, 40, 5, "'")
 	mend := func(f func(*checkpoint.Checkpoint)) []byte { return o.at(20, f) }
@@ -147,7 +147,7 @@ func TestVoteFollowsFromTheLock(t *testing.T) {
 }
 
 func TestVoteOnNothing(t *testing.T) {
-	fed := testfed.New(4, 3)
+	fed := fsmtest.New(4, 3)
 	o := newOrigin(t, fed, 20, 20, "")
 	r := newRig(t, fed)
 	r.attest(fsm.EncodeVote("b", 1, o.at(7), o.proof(3, 7)), fsm.RefusedConsistency) // there is nothing that a proof could lead from
@@ -163,7 +163,7 @@ func TestVoteOnNothing(t *testing.T) {
 }
 
 func TestVoteRepeatedChangesNothing(t *testing.T) {
-	fed := testfed.New(4, 3)
+	fed := fsmtest.New(4, 3)
 	o := newOrigin(t, fed, 20, 20, "")
 	r := newRig(t, fed)
 	if r.attest(fsm.EncodeVote("b", 1, o.at(7), nil), "").Repeated {
@@ -180,7 +180,7 @@ func TestVoteRepeatedChangesNothing(t *testing.T) {
 }
 
 func TestLockKeepsTheNewestNotes(t *testing.T) {
-	fed := testfed.New(4, 3)
+	fed := fsmtest.New(4, 3)
 	o := newOrigin(t, fed, 20, 20, "")
 	r := newRig(t, fed)
 	from := int64(0)
@@ -195,7 +195,7 @@ func TestLockKeepsTheNewestNotes(t *testing.T) {
 }
 
 func TestEvidenceStopsVotesForTheOriginOnly(t *testing.T) {
-	fed := testfed.New(4, 3)
+	fed := fsmtest.New(4, 3)
 	o, fork := newOrigin(t, fed, 40, 40, ""), newOrigin(t, fed, 40, 5, "'")
 	r := newRig(t, fed)
 	r.attest(fsm.EncodeVote("b", 1, o.at(10), nil), "")
@@ -254,7 +254,7 @@ func (r *rig) certificate(s *fsm.Seal) []byte {
 }
 
 func TestAtMostFourSealsAreUncertified(t *testing.T) {
-	r := newRig(t, testfed.New(4, 3))
+	r := newRig(t, fsmtest.New(4, 3))
 	var seals []*fsm.Seal
 	for i := range fsm.UncertifiedSealsMax {
 		seals = append(seals, r.seal(fmt.Sprint("agent", i)))
@@ -281,7 +281,7 @@ func TestAtMostFourSealsAreUncertified(t *testing.T) {
 
 // TestWithheldSealsSayWhatTheStateIs: while no more seals may be made, replicas still compute the content of one.
 func TestWithheldSealsSayWhatTheStateIs(t *testing.T) {
-	r := newRig(t, testfed.New(4, 3))
+	r := newRig(t, fsmtest.New(4, 3))
 	var last *fsm.Seal
 	for i := range fsm.UncertifiedSealsMax {
 		last = r.seal(fmt.Sprint("agent", i))
@@ -326,7 +326,7 @@ func covering(v *fsm.View, index int64) (number int64, signed []byte, err error)
 }
 
 func TestCertifyCoversAllBefore(t *testing.T) {
-	r := newRig(t, testfed.New(4, 3))
+	r := newRig(t, fsmtest.New(4, 3))
 	var seals []*fsm.Seal
 	for i := range 4 {
 		seals = append(seals, r.seal(fmt.Sprint("agent", i)))
@@ -373,7 +373,7 @@ func TestCertifyCoversAllBefore(t *testing.T) {
 
 // TestFollowerKeepsCertificates: a replica outside Raft stores certificates by the same rules.
 func TestFollowerKeepsCertificates(t *testing.T) {
-	fed := testfed.New(4, 3)
+	fed := fsmtest.New(4, 3)
 	r := newRig(t, fed)
 	s0, s1 := r.seal("one"), r.seal("two")
 	doc := func([32]byte) ([]byte, bool) { return fed.Document.Canonical(), true }
@@ -426,7 +426,7 @@ func attested(r *rig) {
 // TestAttestationIsNoEntry: votes and certificates change neither the ledger nor the commitment. fsck, which uses only the entries,
 // passes without them.
 func TestAttestationIsNoEntry(t *testing.T) {
-	fed := testfed.New(4, 3)
+	fed := fsmtest.New(4, 3)
 	plain, r := newRig(t, fed), newRig(t, fed)
 	plain.seal("sealed")
 	attested(r)
@@ -445,7 +445,7 @@ func TestAttestationIsNoEntry(t *testing.T) {
 
 // TestCheckTestsAttestation damages one record after the other.
 func TestCheckTestsAttestation(t *testing.T) {
-	fed := testfed.New(4, 3)
+	fed := fsmtest.New(4, 3)
 	o := newOrigin(t, fed, 40, 40, "")
 	certificate := append([]byte{'C'}, make([]byte, 8)...)
 	for name, damage := range map[string]store.Write{
@@ -487,7 +487,7 @@ func lockRecord(notes ...[]byte) []byte {
 func TestAttestationOfAnotherVersionStops(t *testing.T) {
 	for kind := byte(5); kind <= 7; kind++ {
 		for name, payload := range map[string][]byte{"version": {2, 0x80}, "nothing": {}, "damaged": {1, 0x81}} {
-			r := newRig(t, testfed.New(4, 3))
+			r := newRig(t, fsmtest.New(4, 3))
 			data := append([]byte{1, 0x84, kind, 0x00, 0xf6, 0x40 + byte(len(payload))}, payload...)
 			if _, err := r.m.Apply([]fsm.Command{{Index: 9, Term: 1, Data: data}}); !errors.Is(err, fsm.ErrStop) {
 				t.Errorf("kind %d, %s: %v", kind, name, err)
@@ -498,7 +498,7 @@ func TestAttestationOfAnotherVersionStops(t *testing.T) {
 
 // FuzzAttestCommand: replicas agree after any command.
 func FuzzAttestCommand(f *testing.F) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	f.Add(uint8(0), "b", int64(1), []byte("test/b\n"), []byte{})
 	f.Add(uint8(1), "", int64(0), []byte("test/a\n1\n"), []byte{1, 2})
 	f.Add(uint8(2), "b", int64(1), []byte{1, 0x84, 0x40, 0x40, 0x40, 0x80}, []byte{})
@@ -528,7 +528,7 @@ func FuzzAttestCommand(f *testing.F) {
 
 // TestSealsOfAnEarlierDocumentDoNotWait: such seals can no longer be certified. A certificate under the next document covers them.
 func TestSealsOfAnEarlierDocumentDoNotWait(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	for i := range fsm.UncertifiedSealsMax {
 		if r.seal(fmt.Sprint("agent", i)) == nil {
 			t.Fatalf("seal %d was not made", i)
@@ -537,7 +537,7 @@ func TestSealsOfAnEarlierDocumentDoNotWait(t *testing.T) {
 	if r.seal("before") != nil {
 		t.Fatal("a fifth seal was made")
 	}
-	r.adopt(r.fed.Next(testfed.Stricter))
+	r.adopt(r.fed.Next(fsmtest.Stricter))
 	var seals []*fsm.Seal
 	for i := range fsm.UncertifiedSealsMax {
 		s := r.seal(fmt.Sprint("later", i))
@@ -557,7 +557,7 @@ func TestSealsOfAnEarlierDocumentDoNotWait(t *testing.T) {
 
 // TestOwnCertificateAttestsNothing: a certificate from the time when the region was alone does not count when another region joins.
 func TestOwnCertificateAttestsNothing(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	attested := func() int64 {
 		size, err := r.view().AttestedSize()
 		if err != nil {
@@ -568,7 +568,7 @@ func TestOwnCertificateAttestsNothing(t *testing.T) {
 	alone := r.seal("alice")
 	r.attest(fsm.EncodeCertify(alone.Number, r.certificate(alone)), "")
 	r.adopt(r.fed.Next(func(d *federation.Document) {
-		d.Regions = append(d.Regions, testfed.New(2, 3).Document.Regions[1])
+		d.Regions = append(d.Regions, fsmtest.New(2, 3).Document.Regions[1])
 		d.Regions[1].Generation = d.Version
 	}))
 	if size := attested(); size != 0 {

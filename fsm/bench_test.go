@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -71,10 +71,10 @@ const applyBatch, applySealEvery = 64, 4096
 // applyBench is a founded region and agents whose proofs are timed.
 type applyBench struct {
 	b      *testing.B
-	fed    *testfed.Federation
+	fed    *fsmtest.Federation
 	m      *fsm.Machine
 	st     store.Store
-	agents []*testfed.Sender
+	agents []*fsmtest.Sender
 	index  uint64
 	proofs int
 	cpu    time.Duration
@@ -83,7 +83,7 @@ type applyBench struct {
 
 func newApplyBench(b *testing.B, st store.Store) *applyBench {
 	b.Helper()
-	fed := testfed.New(1, 3, testfed.DefaultRules, testfed.Open, testfed.Unlimited)
+	fed := fsmtest.New(1, 3, fsmtest.DefaultRules, fsmtest.Open, fsmtest.Unlimited)
 	m, err := fsm.Open(st, fsm.Config{Region: "a"})
 	if err != nil {
 		b.Fatal(err)

@@ -10,23 +10,23 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func headOf(e *pci.Envelope) string { return session.Hash(e.Digest()).String() }
 
 // chain signs the steps of session s ahead, without a receipt.
 type chain struct {
-	by    *testfed.Sender
+	by    *fsmtest.Sender
 	head  string
 	state session.State
 	envs  []*pci.Envelope
 }
 
-func openChain(by *testfed.Sender) *chain {
+func openChain(by *fsmtest.Sender) *chain {
 	e := by.Sign("session.open", open("s"), "")
 	return &chain{by: by, head: headOf(e), envs: []*pci.Envelope{e}}
 }
@@ -88,7 +88,7 @@ func (r *rig) wantTally(want tally, envs ...*pci.Envelope) []fsm.Receipt {
 }
 
 func TestChainWithADenialIsOneBatch(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	c := openChain(r.registered("alice")).calls(2).denied(computing("s", []effect.Effect{deletesHome})).calls(2)
 	wantReason(t, r.wantTally(tally{accepted: 9, refused: 1, entries: 10}, c.envs...)[5], "fate-rule-denies")
 	steps, err := r.view().History("s", 0, 100)
@@ -103,7 +103,7 @@ func TestChainWithADenialIsOneBatch(t *testing.T) {
 
 // TestPagesOfALongHistory: a page has the right nodes wherever it begins and ends. Only every 64th node can be looked up.
 func TestPagesOfALongHistory(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	c := openChain(r.registered("alice")).calls(70)
 	for _, env := range c.envs {
 		r.want(pci.Success, env)
@@ -119,7 +119,7 @@ func TestPagesOfALongHistory(t *testing.T) {
 }
 
 func TestChainBranchesMergesAndRollsBack(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	c := openChain(a).calls(1)
 	branch := a.Sign("session.branch", map[string]any{"session": "s", "name": "b"}, c.head)
@@ -142,7 +142,7 @@ func TestBrokenChainLeavesNoTrace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var after []fsm.Receipt
 			for _, calls := range []int{1, 250} {
-				r := newRig(t, testfed.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.StateMismatchesPerMinute = 1 }))
+				r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.StateMismatchesPerMinute = 1 }))
 				a := r.registered("alice")
 				c := openChain(a).calls(calls, fault)
 				r.wantTally(tally{accepted: 1, refused: 1, missed: 2*calls - 1, entries: 2}, c.envs...)
@@ -158,7 +158,7 @@ func TestBrokenChainLeavesNoTrace(t *testing.T) {
 
 // A step that missed its tip has not used its nonce, so the same bytes pass later.
 func TestChainWithAHoleHealsOnRetry(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	c := openChain(r.registered("alice")).calls(3)
 	r.wantTally(tally{missed: 6}, c.envs[1:]...)
 	r.wantTally(tally{accepted: 2, entries: 2}, c.envs[:2]...)
@@ -169,7 +169,7 @@ func TestChainWithAHoleHealsOnRetry(t *testing.T) {
 }
 
 func TestChainGoesOnAfterTheQuota(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 10 }))
+	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Limits.ProofsPerMinute = 10 }))
 	c := openChain(r.registered("alice")).calls(7)
 	r.wantTally(tally{accepted: 10, limited: 1, missed: 4, entries: 10}, c.envs...)
 	r.now += minute
@@ -177,7 +177,7 @@ func TestChainGoesOnAfterTheQuota(t *testing.T) {
 }
 
 func TestChainBelongsToOneFederation(t *testing.T) {
-	home, other := testfed.New(1, 3, testfed.Open), testfed.NewDrawn("other", 1, 3, testfed.Open)
+	home, other := fsmtest.New(1, 3, fsmtest.Open), fsmtest.NewDrawn("other", 1, 3, fsmtest.Open)
 	if home.Document.Constitution.PolicyHash() != other.Document.Constitution.PolicyHash() {
 		t.Fatal("the constitutions differ, so the test shows nothing")
 	}
@@ -194,7 +194,7 @@ func TestChainBelongsToOneFederation(t *testing.T) {
 
 // A session outlives the document that it names. Only session.open must be signed again.
 func TestChainAcrossANewDocument(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	c := openChain(a).calls(2)
 	r.wantTally(tally{accepted: 3, entries: 3}, c.envs[:3]...)
@@ -212,7 +212,7 @@ func TestChainAcrossANewDocument(t *testing.T) {
 }
 
 func TestViaNeverPassesComputingOrFailed(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	a := r.registered("alice")
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	for _, c := range []struct {
@@ -243,7 +243,7 @@ func TestViaNeverPassesComputingOrFailed(t *testing.T) {
 }
 
 func TestRepeatedChainSpendsAnApprovalOnce(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
 	r.want(pci.Success, boss.Sign("approval.grant", grant("alice", 1, r.now+minute, true), ""))
 	approved := func() map[string]any { return computing("s", []effect.Effect{discardsEdits}, "approval", callID(1)) }
@@ -261,7 +261,7 @@ func TestRepeatedChainSpendsAnApprovalOnce(t *testing.T) {
 
 // An agent can try proofs until two of its heads begin with the same 8 bytes. That takes too long for a test, so this one changes a row.
 func TestRollbackIsNotFooledBySimilarHeads(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	root := r.want(pci.Success, a.Sign("session.open", open("s"), ""))
 	branch := func() fsm.Receipt {

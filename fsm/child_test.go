@@ -10,20 +10,20 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // child is a generated federation with the region in which it is registered.
 type child struct {
-	*testfed.Child
+	*fsmtest.Child
 	r *rig
 }
 
 // byOperator signs with a nonce that no earlier call has used.
 func (r *rig) byOperator(action string, data map[string]any) *pci.Envelope {
-	return r.operator().Sign(action, data, "", func(d *pci.Draft) { d.Nonce = testfed.Key(fmt.Sprint("operator ", r.index)).Seed() })
+	return r.operator().Sign(action, data, "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint("operator ", r.index)).Seed() })
 }
 
 // registration does not check the size of the document, unlike [fsm.RegisterChildData].
@@ -42,7 +42,7 @@ func (r *rig) removal(name string) *pci.Envelope {
 
 func (r *rig) child(name string, regions int, change ...func(*federation.Document)) child {
 	r.t.Helper()
-	c := child{testfed.NewChild(name, regions, change...), r}
+	c := child{fsmtest.NewChild(name, regions, change...), r}
 	r.want(pci.Success, r.registration(name, c.Document))
 	return c
 }
@@ -60,7 +60,7 @@ func (r *rig) refusedAs(reason string, hasEntry bool, env *pci.Envelope) fsm.Rec
 
 const withEntry, withoutEntry = true, false
 
-func (c child) as(region string) *testfed.Sender { return c.Sender(region, c.r.fed.Document, c.r.now) }
+func (c child) as(region string) *fsmtest.Sender { return c.Sender(region, c.r.fed.Document, c.r.now) }
 
 func (c child) next(region string) *pci.Envelope {
 	return c.Anchor(region, c.r.fed.Document, "a", c.r.now)
@@ -80,7 +80,7 @@ func (c child) last(region string) fsm.Anchor {
 }
 
 // adoption returns the next document, with the signatures of the fewest regions, or of the operator of the only one.
-func (c child) adoption(change func(*federation.Document)) (*testfed.Federation, *fsm.Adoption) {
+func (c child) adoption(change func(*federation.Document)) (*fsmtest.Federation, *fsm.Adoption) {
 	next := c.Next(change)
 	a := &fsm.Adoption{Version: next.Document.Version, Document: next.Document.Canonical()}
 	if n := len(c.Document.Regions); n > 1 {
@@ -108,15 +108,15 @@ func (c child) adopt(change func(*federation.Document)) {
 	c.r.want(pci.Success, c.brings("a", a))
 	c.Federation = next
 	for _, r := range next.Document.Regions {
-		if label := fmt.Sprint(r.Name, next.Document.Version); r.CosignKey == testfed.Key(label+"cosign").Public() {
-			c.LogKeys[r.Name], c.Cosign[r.Name] = testfed.Key(label+"log"), testfed.Key(label+"cosign")
+		if label := fmt.Sprint(r.Name, next.Document.Version); r.CosignKey == fsmtest.Key(label+"cosign").Public() {
+			c.LogKeys[r.Name], c.Cosign[r.Name] = fsmtest.Key(label+"log"), fsmtest.Key(label+"cosign")
 		}
 	}
 }
 
 func freshKeys(d *federation.Document, region string) (log, cosign federation.Key) {
 	label := fmt.Sprint(region, d.Version)
-	return testfed.Key(label + "log").Public(), testfed.Key(label + "cosign").Public()
+	return fsmtest.Key(label + "log").Public(), fsmtest.Key(label + "cosign").Public()
 }
 
 func rekeyed(region string) func(*federation.Document) {
@@ -137,8 +137,10 @@ func dropped(region string) func(*federation.Document) {
 func begun(region string) func(*federation.Document) {
 	return func(d *federation.Document) {
 		dropped(region)(d)
-		r := federation.Region{Name: region, Generation: d.Version, Operators: []federation.Key{testfed.Key(region + " operator").Public()},
-			Voters: []federation.Voter{{Name: region + "-1", NodeKey: testfed.Key(region + " node").Public()}}}
+		r := federation.Region{
+			Name: region, Generation: d.Version, Operators: []federation.Key{fsmtest.Key(region + " operator").Public()},
+			Voters: []federation.Voter{{Name: region + "-1", NodeKey: fsmtest.Key(region + " node").Public()}},
+		}
 		r.LogKey, r.CosignKey = freshKeys(d, region)
 		d.Regions = append(d.Regions, r)
 		slices.SortFunc(d.Regions, func(x, y federation.Region) int { return strings.Compare(x.Name, y.Name) })
@@ -148,7 +150,7 @@ func begun(region string) func(*federation.Document) {
 func unchanged(*federation.Document) {}
 
 func TestAnchorsAreRecorded(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	c, _, _ := r.child("leaf", 4), r.child("leaf.2", 1), r.child("bud", 1)
 	var rec fsm.Receipt
 	for range 3 {
@@ -188,18 +190,18 @@ func TestAnchorsAreRecorded(t *testing.T) {
 
 // TestAnchoredLedgersOnlyGrow gives the attacker all keys of the child.
 func TestAnchoredLedgersOnlyGrow(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	c, other := r.child("leaf", 4), r.child("other", 4)
 	r.refusedAs("anchor-not-extending", withEntry, c.anchors("a", c.Certificate("a", 9, c.Ledger.Root(9), r.now), c.Ledger.Consistency(3, 9)))
 	r.want(pci.Success, c.next("a"))
-	was, size, fork := c.last("a"), c.Anchored["a"], testfed.Sparse{7: []byte("rewritten")}
-	of := func(f *testfed.Federation, region string, l testfed.Sparse, size int64) []byte {
+	was, size, fork := c.last("a"), c.Anchored["a"], fsmtest.Sparse{7: []byte("rewritten")}
+	of := func(f *fsmtest.Federation, region string, l fsmtest.Sparse, size int64) []byte {
 		return f.Certificate(region, size, l.Root(size), r.now)
 	}
 	good, proof := of(c.Federation, "a", c.Ledger, size+9), c.Ledger.Consistency(size, size+9)
 	lines := bytes.SplitAfter(good, []byte("\n"))
 	short := bytes.Join(lines[:len(lines)-2], nil)
-	namesake := testfed.NewDrawn("namesake", 4, 3)
+	namesake := fsmtest.NewDrawn("namesake", 4, 3)
 	namesake.Document = c.Document
 	for _, tc := range []struct {
 		name, reason string
@@ -226,10 +228,10 @@ func TestAnchoredLedgersOnlyGrow(t *testing.T) {
 	}
 	data := fsm.AnchorData("a", "leaf", good, proof)
 	r.refusedAs("anchor-of-another-ledger", withEntry, c.as("b").Sign(fsm.ActionChildAnchor, data, ""))
-	for _, s := range []*testfed.Sender{other.as("a"), r.registered("alice"), r.operator().Sender} {
+	for _, s := range []*fsmtest.Sender{other.as("a"), r.registered("alice"), r.operator().Sender} {
 		r.refusedAs("children-only", withoutEntry, s.Sign(fsm.ActionChildAnchor, data, ""))
 	}
-	for _, s := range []*testfed.Sender{other.as("a"), c.as("b")} {
+	for _, s := range []*fsmtest.Sender{other.as("a"), c.as("b")} {
 		r.refusedAs("child-key-differs", withoutEntry, s.Sign(fsm.ActionChildAnchor, data, "", func(d *pci.Draft) { d.AgentID = fsm.ChildAgent("leaf", "a") }))
 	}
 	if got := c.last("a"); got != was {
@@ -240,7 +242,7 @@ func TestAnchoredLedgersOnlyGrow(t *testing.T) {
 }
 
 func TestChildChangesItsKeys(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	c := r.child("leaf", 4)
 	r.want(pci.Success, c.next("b"))
 	_, a := c.adoption(rekeyed("b"))
@@ -252,7 +254,7 @@ func TestChildChangesItsKeys(t *testing.T) {
 		r.refusedAs("child-adoption-invalid", withEntry, c.brings("a", bad))
 	}
 
-	thief := testfed.NewChild("leaf", 4) // has the old keys
+	thief := fsmtest.NewChild("leaf", 4) // has the old keys
 	c.adopt(rekeyed("b"))
 	r.refusedAs("child-version-not-next", withoutEntry, c.brings("c", a))
 	size := c.Anchored["b"]
@@ -272,19 +274,19 @@ func TestChildChangesItsKeys(t *testing.T) {
 
 // The only region of a child has lost the key that its parent knows, so it brings its documents under the newest one.
 func TestLoneRegionChangesItsKeys(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	c, several := r.child("leaf", 1), r.child("other", 2)
 	next, second := c.adoption(unchanged)
 	c.Federation = next
 	next, third := c.adoption(rekeyed("a"))
 	c.Federation = next
-	c.LogKeys["a"], c.Cosign["a"] = testfed.Key("a3log"), testfed.Key("a3cosign")
+	c.LogKeys["a"], c.Cosign["a"] = fsmtest.Key("a3log"), fsmtest.Key("a3cosign")
 	r.refusedAs("child-key-differs", withoutEntry, c.next("a"))
 	clear(c.Anchored)
 
 	state := r.plainState()
 	forged := *second
-	forged.Proof = c.Keyholder(testfed.Key("stranger"), r.now).Sign(fsm.ActionFederationAdopt, map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", federation.DigestOf(second.Document))}, "")
+	forged.Proof = c.Keyholder(fsmtest.Key("stranger"), r.now).Sign(fsm.ActionFederationAdopt, map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", federation.DigestOf(second.Document))}, "")
 	r.refusedAs("child-adoption-invalid", withoutEntry, c.brings("a", &forged))
 	r.refusedAs("child-version-not-next", withoutEntry, c.brings("a", third))
 	if r.plainState() != state {
@@ -295,20 +297,20 @@ func TestLoneRegionChangesItsKeys(t *testing.T) {
 	r.want(pci.Success, c.next("a"))
 
 	_, a := several.adoption(unchanged)
-	several.Cosign["a"] = testfed.Key("stranger")
+	several.Cosign["a"] = fsmtest.Key("stranger")
 	r.refusedAs("child-key-differs", withoutEntry, several.brings("a", a))
 	r.checked()
 }
 
 // One of two regions may remove the other only if the parent has seen it alone before.
 func TestOneRegionCannotTakeOverAChild(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	takeOver := func(c child) *pci.Envelope {
 		next := c.Next(dropped("b"))
-		proof := c.Keyholder(testfed.Key("a-recovery"), r.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "")
+		proof := c.Keyholder(fsmtest.Key("a-recovery"), r.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "")
 		return c.brings("a", &fsm.Adoption{Document: next.Document.Canonical(), Proof: proof})
 	}
-	r.refusedAs("child-adoption-invalid", withEntry, takeOver(r.child("pair", 1, withRecoveryKeyOfA, testfed.Later(2), begun("b"))))
+	r.refusedAs("child-adoption-invalid", withEntry, takeOver(r.child("pair", 1, withRecoveryKeyOfA, fsmtest.Later(2), begun("b"))))
 	c := r.child("alone", 1, withRecoveryKeyOfA)
 	c.adopt(begun("b"))
 	r.want(pci.Success, takeOver(c))
@@ -317,7 +319,7 @@ func TestOneRegionCannotTakeOverAChild(t *testing.T) {
 func TestNewGenerationNeedsANewName(t *testing.T) {
 	for name, changes := range map[string][]func(*federation.Document){"replaced": {begun("d")}, "removed and added": {dropped("d"), begun("d")}} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, testfed.New(1, 3))
+			r := newRig(t, fsmtest.New(1, 3))
 			c := r.child("leaf", 4)
 			r.want(pci.Success, c.next("d"))
 			was := c.last("d")
@@ -347,13 +349,13 @@ func TestNewGenerationNeedsANewName(t *testing.T) {
 }
 
 func TestNameOfAChildIsNeverReused(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	c, alice := r.child("leaf", 2), r.registered("alice")
 	r.want(pci.Success, c.next("a"))
 	was := c.last("a")
-	r.refusedAs("child-exists", withEntry, r.registration("leaf", testfed.NewChild("other", 1).Document))
+	r.refusedAs("child-exists", withEntry, r.registration("leaf", fsmtest.NewChild("other", 1).Document))
 	r.refusedAs("operators-only", withEntry, alice.Sign(fsm.ActionChildRemove, map[string]any{"region": "a", "child": "leaf"}, ""))
-	r.refusedAs("operators-only", withEntry, testfed.NewChild("other", 1).Register(alice, "a"))
+	r.refusedAs("operators-only", withEntry, fsmtest.NewChild("other", 1).Register(alice, "a"))
 	r.refusedAs("child-unknown", withEntry, r.removal("other"))
 	r.want(pci.Success, r.removal("leaf"))
 	r.refusedAs("child-removed", withEntry, r.removal("leaf"))
@@ -366,19 +368,19 @@ func TestNameOfAChildIsNeverReused(t *testing.T) {
 }
 
 func TestChildCannotBeItsOwnParent(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	r.refusedAs("child-is-parent", withEntry, r.registration("self", r.fed.Document))
 	// The parent registers its next document, and then adopts it.
 	next := r.fed.Next(rekeyed("a"))
 	r.want(pci.Success, r.registration("self", next.Document))
 	r.adopt(next)
-	c := child{testfed.NewChild("self", 1), r}
-	c.Document, c.LogKeys["a"], c.Cosign["a"] = next.Document, testfed.Key("a2log"), testfed.Key("a2cosign")
+	c := child{fsmtest.NewChild("self", 1), r}
+	c.Document, c.LogKeys["a"], c.Cosign["a"] = next.Document, fsmtest.Key("a2log"), fsmtest.Key("a2cosign")
 	r.refusedAs("child-is-parent", withoutEntry, c.next("a"))
 }
 
 func TestChildGetsNothingOfAgents(t *testing.T) {
-	for _, fed := range []*testfed.Federation{testfed.New(1, 3, testfed.Market), testfed.New(1, 3, testfed.Open)} {
+	for _, fed := range []*fsmtest.Federation{fsmtest.New(1, 3, fsmtest.Market), fsmtest.New(1, 3, fsmtest.Open)} {
 		r := newRig(t, fed)
 		c, sibling, alice := r.child("leaf", 4), r.child("sibling", 4), r.registered("alice")
 		id := fsm.ChildAgent("leaf", "a")
@@ -403,13 +405,13 @@ func TestChildGetsNothingOfAgents(t *testing.T) {
 
 		// A child cannot list the key of an agent, and it does not reserve the keys that it lists.
 		lists := func(key federation.Key) func(*federation.Document) {
-			return func(d *federation.Document) { d.SetKeys(&d.Regions[3], testfed.Key(key.String()).Public(), key) }
+			return func(d *federation.Document) { d.SetKeys(&d.Regions[3], fsmtest.Key(key.String()).Public(), key) }
 		}
 		_, a := c.adoption(lists(alice.Key.Public()))
 		r.refusedAs("key-taken", withEntry, c.brings("a", a))
-		c.adopt(lists(testfed.Key("agent-bob").Public()))
+		c.adopt(lists(fsmtest.Key("agent-bob").Public()))
 		bob := r.registered("bob")
-		c.adopt(lists(testfed.Key("b2cosign").Public()))
+		c.adopt(lists(fsmtest.Key("b2cosign").Public()))
 		sibling.adopt(rekeyed("b"))
 		r.want(pci.Success, r.removal("leaf"))
 		r.want(pci.Success, sibling.next("b"))
@@ -422,7 +424,7 @@ func TestChildGetsNothingOfAgents(t *testing.T) {
 // FuzzChildProof sends any data as a child's region or as an operator. No data may stop the machine or replace an anchor by a fork.
 func FuzzChildProof(f *testing.F) {
 	setUp := func(t testing.TB) child {
-		c := newRig(t, testfed.New(1, 1)).child("leaf", 2)
+		c := newRig(t, fsmtest.New(1, 1)).child("leaf", 2)
 		c.r.want(pci.Success, c.next("a"))
 		return c
 	}
@@ -443,7 +445,7 @@ func FuzzChildProof(f *testing.F) {
 			if fsm.NeedsOperator(action) {
 				s = c.r.operator().Sender
 			}
-			c.r.submit(s.Sign(action, map[string]any{}, "", func(d *pci.Draft) { d.Data, d.Nonce = data, testfed.Key(action).Seed() }))
+			c.r.submit(s.Sign(action, map[string]any{}, "", func(d *pci.Draft) { d.Data, d.Nonce = data, fsmtest.Key(action).Seed() }))
 		}
 		if last := c.last("a"); last.Size < c.Anchored["a"] || last.Root != c.Ledger.Root(last.Size) {
 			t.Errorf("the last anchor is %+v", last)
@@ -453,9 +455,9 @@ func FuzzChildProof(f *testing.F) {
 }
 
 func TestAStrangerDoesNotMakeAParentParseTheChildsDocument(t *testing.T) {
-	r := newRig(t, testfed.New(1, 1))
-	c := r.child("leaf", 1, testfed.DefaultRules)
-	c.Cosign["a"] = testfed.Key("stranger")
+	r := newRig(t, fsmtest.New(1, 1))
+	c := r.child("leaf", 1, fsmtest.DefaultRules)
+	c.Cosign["a"] = fsmtest.Key("stranger")
 	proof := c.brings("a", &fsm.Adoption{Document: []byte(`{"version":2}`)})
 	document := c.Document.Canonical()
 

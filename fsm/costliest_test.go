@@ -11,19 +11,19 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // worst is the most expensive proof of one kind within the limits of its form.
 type worst struct {
 	name         string
 	constitution func(*federation.Document)
-	sign         func(r *rig, a *testfed.Sender, id string) *pci.Envelope // for a session of that id, after what it needs
+	sign         func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope // for a session of that id, after what it needs
 	code         pci.Code
 	// The most that Apply may read from the store, right after a start. 0 means usualReads and usualBytes.
 	reads int
@@ -102,7 +102,7 @@ func crowded(id string) map[string]any {
 }
 
 // branched gives a crowded session almost the largest number of tips, and returns them. Each has a budget.
-func branched(r *rig, a *testfed.Sender, id string, less int) []string {
+func branched(r *rig, a *fsmtest.Sender, id string, less int) []string {
 	head := r.want(pci.Success, a.Sign("session.open", crowded(id), "")).Head
 	for _, state := range []string{"active", "computing"} {
 		head = r.want(pci.Success, a.Sign("session.transition", to(id, state), head)).Head
@@ -115,8 +115,8 @@ func branched(r *rig, a *testfed.Sender, id string, less int) []string {
 }
 
 func costliest() []worst {
-	step := func(state string, more ...any) func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
-		return func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
+	step := func(state string, more ...any) func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
+		return func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			states := []string{}
 			if state == "computing" {
 				states = append(states, "active")
@@ -131,7 +131,7 @@ func costliest() []worst {
 	}
 	return []worst{
 		{name: "an ordinary step", sign: step("active")},
-		{name: "session.open", bytes: sessionBytes, sign: func(_ *rig, a *testfed.Sender, id string) *pci.Envelope {
+		{name: "session.open", bytes: sessionBytes, sign: func(_ *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			return a.Sign("session.open", crowded(id), "")
 		}},
 		{name: "longest text", sign: step("computing", "input", strings.Repeat("x y", 14<<10))},
@@ -143,10 +143,10 @@ func costliest() []worst {
 			name: "most words", constitution: byWords, code: pci.RejectFateViolation,
 			sign: step("active", "intent", distinct(0x100), "operation", distinct(0x1000)),
 		},
-		{name: "session.branch", bytes: sessionBytes, sign: func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
+		{name: "session.branch", bytes: sessionBytes, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			return a.Sign("session.branch", map[string]any{"session": id, "name": strings.Repeat("n", session.NameBytesMax)}, branched(r, a, id, 1)[0])
 		}},
-		{name: "session.merge", bytes: sessionBytes, sign: func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
+		{name: "session.merge", bytes: sessionBytes, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			tips := branched(r, a, id, 0)
 			heads := make([]any, len(tips))
 			for i, h := range tips {
@@ -154,14 +154,14 @@ func costliest() []worst {
 			}
 			return a.Sign("session.merge", map[string]any{"session": id, "heads": heads}, tips[0])
 		}},
-		{name: "session.rollback", reads: 2*rollbackSteps + usualReads, bytes: sessionBytes, sign: func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
+		{name: "session.rollback", reads: 2*rollbackSteps + usualReads, bytes: sessionBytes, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			path := []string{r.want(pci.Success, a.Sign("session.open", crowded(id), "")).Head}
 			for i := range rollbackSteps {
 				path = append(path, r.want(pci.Success, a.Sign("session.transition", to(id, []string{"active", "suspended", "resumed"}[i%3]), path[i])).Head)
 			}
 			return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": path[0], "reason": "r"}, path[len(path)-1])
 		}},
-		{name: "approval.grant", bytes: 14 << 10, sign: func(r *rig, a *testfed.Sender, id string) *pci.Envelope {
+		{name: "approval.grant", bytes: 14 << 10, sign: func(r *rig, a *fsmtest.Sender, id string) *pci.Envelope {
 			approver := r.owned(strings.Repeat("o", 256-len(id))+id, "acme", true)
 			next := func(call int) *pci.Envelope {
 				return approver.Sign("approval.grant", grant(a.AgentID, call, r.now+oneDay, true), "", fresh(id, call))
@@ -171,7 +171,7 @@ func costliest() []worst {
 			}
 			return next(99)
 		}},
-		{name: "market.buy", reads: 2*market.LicencesMax + usualReads, constitution: testfed.Market, sign: func(r *rig, _ *testfed.Sender, id string) *pci.Envelope {
+		{name: "market.buy", reads: 2*market.LicencesMax + usualReads, constitution: fsmtest.Market, sign: func(r *rig, _ *fsmtest.Sender, id string) *pci.Envelope {
 			buyer, seller := r.trader("buyer-of-"+id), r.trader("seller-of-"+id)
 			r.want(pci.Success, seller.grant(1000*credit))
 			r.want(pci.Success, buyer.grant(1000*credit))
@@ -182,11 +182,11 @@ func costliest() []worst {
 			}
 			return buyer.buy(licence, 10*credit, credit)
 		}},
-		{name: "agent.register", sign: func(r *rig, _ *testfed.Sender, id string) *pci.Envelope {
+		{name: "agent.register", sign: func(r *rig, _ *fsmtest.Sender, id string) *pci.Envelope {
 			long := id + strings.Repeat("\"", 250-len(id))
 			return r.fed.Operator("a", r.now).Sign("agent.register", register(long, hexKey(id), long), "", fresh(id, 0))
 		}},
-		{name: "pattern.elevate", sign: func(_ *rig, a *testfed.Sender, _ string) *pci.Envelope {
+		{name: "pattern.elevate", sign: func(_ *rig, a *fsmtest.Sender, _ string) *pci.Envelope {
 			return a.Sign("pattern.elevate", elevated("name", strings.Repeat("n", pattern.NameBytesMax), "statement", strings.Repeat("\x01", pattern.StatementBytesMax)), "")
 		}},
 	}
@@ -204,16 +204,16 @@ func distinct(from rune) string {
 
 // fresh gives an operator's proof a nonce of its own.
 func fresh(id string, n int) func(*pci.Draft) {
-	return func(d *pci.Draft) { d.Nonce = testfed.Key(fmt.Sprintf("%s %d", id, n)).Seed() }
+	return func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprintf("%s %d", id, n)).Seed() }
 }
 
 // prepared is a region with an agent that is about to send the costliest proof.
-func (w *worst) prepared(t testing.TB, st store.Store) (*rig, *testfed.Sender) {
+func (w *worst) prepared(t testing.TB, st store.Store) (*rig, *fsmtest.Sender) {
 	law := w.constitution
 	if law == nil {
-		law = testfed.DefaultRules
+		law = fsmtest.DefaultRules
 	}
-	r := &rig{t: t, fed: testfed.New(1, 1, law, testfed.Lenient), st: st, now: start}
+	r := &rig{t: t, fed: fsmtest.New(1, 1, law, fsmtest.Lenient), st: st, now: start}
 	r.open()
 	r.apply(fsm.EncodeGenesis(r.now, r.fed.Document.Canonical()))
 	alice := r.registered("alice")

@@ -9,16 +9,16 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // everyRecord is a state with records of every kind that a machine keeps.
-func everyRecord(tb testing.TB) (fed *testfed.Federation, records []store.Write) {
+func everyRecord(tb testing.TB) (fed *fsmtest.Federation, records []store.Write) {
 	tb.Helper()
-	fed = testfed.New(4, 1, testfed.Market)
+	fed = fsmtest.New(4, 1, fsmtest.Market)
 	st := store.NewMemory()
 	m, err := fsm.Open(st, fsm.Config{Region: "a"})
 	if err != nil {
@@ -123,9 +123,12 @@ func FuzzDamagedRecord(f *testing.F) {
 		}
 		readAll(m)
 		agent := fed.Agent("x", start+later) // so that nonces are forgotten, and the market's epoch ends
-		_, _ = m.Apply([]fsm.Command{{Index: 1 << 20, Term: 1, Data: fsm.EncodeProofs(start+later, [][]byte{
-			agent.Sign("session.transition", to("s", "active"), "").Canonical(), agent.Sign("session.open", open("after"), "").Canonical()})},
-			{Index: 1<<20 + 1, Term: 1, Data: fsm.EncodeSeal()}})
+		_, _ = m.Apply([]fsm.Command{
+			{Index: 1 << 20, Term: 1, Data: fsm.EncodeProofs(start+later, [][]byte{
+				agent.Sign("session.transition", to("s", "active"), "").Canonical(), agent.Sign("session.open", open("after"), "").Canonical(),
+			})},
+			{Index: 1<<20 + 1, Term: 1, Data: fsm.EncodeSeal()},
+		})
 		readAll(m)
 		_ = m.Close()
 	})
@@ -175,7 +178,7 @@ func readAll(m *fsm.Machine) {
 // TestDamagedRowGivesNoReceipt: if a row points to another entry, the sender of a proof must not get that entry's receipt.
 func TestDamagedRowGivesNoReceipt(t *testing.T) {
 	const damaged = 1024 // entries in complete groups; the genesis is the first
-	r := newRig(t, testfed.New(1, 3, testfed.Open))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open))
 	a := r.fed.Agent("x", r.now)
 	var proofs []*pci.Envelope
 	for i := range 1100 {

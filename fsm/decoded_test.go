@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -19,7 +19,7 @@ import (
 // command. Replicas that decode the command must get the same result.
 func TestProofsAreDecodedOnce(t *testing.T) {
 	const proofs = 64
-	agent := testfed.New(1, 1, testfed.Open).Agent("agent", start)
+	agent := fsmtest.New(1, 1, fsmtest.Open).Agent("agent", start)
 	var right, wrong []*pci.Envelope
 	var canonical [][]byte
 	for i := range proofs {
@@ -29,7 +29,7 @@ func TestProofsAreDecodedOnce(t *testing.T) {
 	}
 	command := fsm.EncodeProofs(start, canonical)
 	apply := func(decoded []*pci.Envelope) (receipts []fsm.Receipt, allocations uint64) {
-		r := newRig(t, testfed.New(1, 1, testfed.Open))
+		r := newRig(t, fsmtest.New(1, 1, fsmtest.Open))
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		results, err := r.m.Apply([]fsm.Command{{Index: r.index + 1, Term: 1, Data: command, Decoded: decoded}})
@@ -54,7 +54,7 @@ func TestProofsAreDecodedOnce(t *testing.T) {
 // TestTransitionAllocations uses many sessions in turn, as a busy region does. The count includes the store in memory.
 func TestTransitionAllocations(t *testing.T) {
 	const sessions, steps, allocationsMax = 64, 4, 40
-	r := newRig(t, testfed.New(1, 1, testfed.DefaultRules, testfed.Open, testfed.Unlimited))
+	r := newRig(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open, fsmtest.Unlimited))
 	agent := r.fed.Agent("agent", start)
 
 	var receipts []fsm.Receipt
@@ -90,7 +90,7 @@ func TestTransitionAllocations(t *testing.T) {
 
 // TestMirrorComparesEveryByte damages the entry of a transition at each place. A copy does not parse its outcome.
 func TestMirrorComparesEveryByte(t *testing.T) {
-	r := newRig(t, testfed.New(1, 1, testfed.DefaultRules, testfed.Open))
+	r := newRig(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open))
 	agent := r.fed.Agent("agent", start)
 	opened := r.want(pci.Success, agent.Sign("session.open", open("s"), ""))
 	step := agentwork.CallStep("s", 0, opened.Head)

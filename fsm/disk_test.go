@@ -9,12 +9,12 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func TestAttestationStandsInSnapshots(t *testing.T) {
-	fed := testfed.New(4, 3)
+	fed := fsmtest.New(4, 3)
 	st, err := pebblestore.Open(filepath.Join(t.TempDir(), "state"), pebblestore.Options{Series: fsm.Series()})
 	if err != nil {
 		t.Fatal(err)

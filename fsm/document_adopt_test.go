@@ -10,9 +10,9 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // offer submits the adoption of a document, signed by an operator, with a text beside it.
@@ -21,14 +21,14 @@ func (r *rig) offer(proof *pci.Envelope, document []byte) fsm.Receipt {
 	return r.apply(fsm.EncodeAdopt(r.now, proof.Canonical(), document)).Receipts[0]
 }
 
-func (r *rig) adoption(next *testfed.Federation) *pci.Envelope {
+func (r *rig) adoption(next *fsmtest.Federation) *pci.Envelope {
 	return r.fed.Operator("a", r.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
-		d.Nonce = testfed.Key(fmt.Sprintf("adopt %d %x", r.index, next.Document.Digest())).Seed()
+		d.Nonce = fsmtest.Key(fmt.Sprintf("adopt %d %x", r.index, next.Document.Digest())).Seed()
 	})
 }
 
 // adopt puts the federation's next document in force.
-func (r *rig) adopt(next *testfed.Federation) fsm.Receipt {
+func (r *rig) adopt(next *fsmtest.Federation) fsm.Receipt {
 	r.t.Helper()
 	rec := r.offer(r.adoption(next), next.Document.Canonical())
 	if !rec.Accepted() {
@@ -51,11 +51,11 @@ func (r *rig) checked() {
 }
 
 func TestAdoption(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	old := r.fed
 	opened := r.want(pci.Success, a.Sign("session.open", open("s1"), ""))
-	next := old.Next(testfed.Stricter)
+	next := old.Next(fsmtest.Stricter)
 	capitals := next.Adopts()
 	capitals["digest"] = strings.ToUpper(fmt.Sprint(capitals["digest"]))
 	if rec := r.offer(r.fed.Operator("a", r.now).Sign(fsm.ActionFederationAdopt, capitals, ""), next.Document.Canonical()); rec.Code != pci.RejectSchema {
@@ -122,15 +122,15 @@ func TestAdoption(t *testing.T) {
 
 // Every reason for refusing an adoption, with or without an entry.
 func TestAdoptionRefused(t *testing.T) {
-	edited := func(change func(*federation.Document)) func(*testfed.Federation) *testfed.Federation {
-		return func(f *testfed.Federation) *testfed.Federation { return f.Next(change) }
+	edited := func(change func(*federation.Document)) func(*fsmtest.Federation) *fsmtest.Federation {
+		return func(f *fsmtest.Federation) *fsmtest.Federation { return f.Next(change) }
 	}
-	sound := edited(testfed.Stricter)
+	sound := edited(fsmtest.Stricter)
 	for _, c := range []struct {
 		name   string
-		next   func(*testfed.Federation) *testfed.Federation
+		next   func(*fsmtest.Federation) *fsmtest.Federation
 		text   func(d []byte) []byte // what comes beside the proof; nil: the document
-		signer func(r *rig) *testfed.Sender
+		signer func(r *rig) *fsmtest.Sender
 		code   pci.Code
 		says   string
 		entry  bool
@@ -138,9 +138,9 @@ func TestAdoptionRefused(t *testing.T) {
 		{"without the document", sound, func([]byte) []byte { return nil }, nil, pci.RejectSchema, "submit both together", false},
 		{"with another text", sound, func([]byte) []byte { return []byte("{}") }, nil, pci.RejectSchema, "submit both together", false},
 		{"in another form", sound, func(d []byte) []byte { return append(d, '\n') }, nil, pci.RejectSchema, "submit both together", false},
-		{"an agent's proof", sound, nil, func(r *rig) *testfed.Sender { return r.fed.Agent("alice", r.now) }, pci.RejectRoleViolation, "operators-only", true},
-		{"a stranger's proof", sound, nil, func(r *rig) *testfed.Sender { return r.fed.Agent("mallory", r.now) }, pci.RejectRoleViolation, "does not belong to an operator", false},
-		{"under another policy", sound, nil, func(r *rig) *testfed.Sender {
+		{"an agent's proof", sound, nil, func(r *rig) *fsmtest.Sender { return r.fed.Agent("alice", r.now) }, pci.RejectRoleViolation, "operators-only", true},
+		{"a stranger's proof", sound, nil, func(r *rig) *fsmtest.Sender { return r.fed.Agent("mallory", r.now) }, pci.RejectRoleViolation, "does not belong to an operator", false},
+		{"under another policy", sound, nil, func(r *rig) *fsmtest.Sender {
 			s := r.fed.Operator("a", r.now)
 			s.PolicyHash = strings.Repeat("0", 64)
 			return s
@@ -148,28 +148,36 @@ func TestAdoptionRefused(t *testing.T) {
 		{"the version in force", edited(func(d *federation.Document) { d.Version = 1 }), nil, nil, pci.RejectInvariantFailed, "version-not-next", true},
 		{"a version too far", edited(func(d *federation.Document) { d.Version = 3 }), nil, nil, pci.RejectInvariantFailed, "version-not-next", true},
 		{"another federation", edited(func(d *federation.Document) { d.Name = "other" }), nil, nil, pci.RejectSchema, "federation \"other\"", false},
-		{"another log key", edited(func(d *federation.Document) { d.Regions[0].LogKey = testfed.Key("x").Public() }), nil, nil, pci.RejectSchema, "log_key and cosign_key", false},
-		{"another cosign key", edited(func(d *federation.Document) { d.Regions[0].CosignKey = testfed.Key("x").Public() }), nil, nil, pci.RejectSchema, "log_key and cosign_key", false},
-		{"other voters", edited(func(d *federation.Document) { d.Regions[0].Voters[0].NodeKey = testfed.Key("x").Public() }), nil, nil, pci.RejectSchema, "founding voters", false},
+		{"another log key", edited(func(d *federation.Document) { d.Regions[0].LogKey = fsmtest.Key("x").Public() }), nil, nil, pci.RejectSchema, "log_key and cosign_key", false},
+		{"another cosign key", edited(func(d *federation.Document) { d.Regions[0].CosignKey = fsmtest.Key("x").Public() }), nil, nil, pci.RejectSchema, "log_key and cosign_key", false},
+		{"other voters", edited(func(d *federation.Document) { d.Regions[0].Voters[0].NodeKey = fsmtest.Key("x").Public() }), nil, nil, pci.RejectSchema, "founding voters", false},
 		{"another region", edited(func(d *federation.Document) { d.Regions[0].Name = "b" }), nil, nil, pci.RejectSchema, "its generation must be 2", false},
-		{"an operator key that an agent owns", edited(func(d *federation.Document) {
-			d.Regions[0].Operators = []federation.Key{testfed.Key("agent-alice").Public()}
-		}),
-			nil, nil, pci.RejectSchema, "belongs to an agent", false},
-		{"the key of a later voter", edited(func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{testfed.Key("a-4").Public()} }),
-			nil, nil, pci.RejectSchema, "belongs to an agent", false},
-		{"a constitution that does not compile", edited(func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 0 }),
-			nil, nil, pci.RejectSchema, "cannot be read", false},
+		{
+			"an operator key that an agent owns", edited(func(d *federation.Document) {
+				d.Regions[0].Operators = []federation.Key{fsmtest.Key("agent-alice").Public()}
+			}),
+			nil, nil, pci.RejectSchema, "belongs to an agent", false,
+		},
+		{
+			"the key of a later voter", edited(func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{fsmtest.Key("a-4").Public()} }),
+			nil, nil, pci.RejectSchema, "belongs to an agent", false,
+		},
+		{
+			"a constitution that does not compile", edited(func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 0 }),
+			nil, nil, pci.RejectSchema, "cannot be read", false,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			r := newRig(t, testfed.New(1, 3))
+			r := newRig(t, fsmtest.New(1, 3))
 			r.registered("alice")
-			r.want(pci.Success, r.fed.Operator("a", r.now).Sign("region.voter", map[string]any{"region": "a", "op": "add", "name": "a-4",
-				"node": federation.Key(testfed.Key("a-4").Public()).String()}, ""))
+			r.want(pci.Success, r.fed.Operator("a", r.now).Sign("region.voter", map[string]any{
+				"region": "a", "op": "add", "name": "a-4",
+				"node": federation.Key(fsmtest.Key("a-4").Public()).String(),
+			}, ""))
 			next := c.next(r.fed)
 			proof := r.adoption(next)
 			if c.signer != nil {
-				proof = c.signer(r).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = testfed.Key("n").Seed() })
+				proof = c.signer(r).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = fsmtest.Key("n").Seed() })
 			}
 			text := next.Document.Canonical()
 			if c.text != nil {
@@ -196,8 +204,8 @@ func TestAdoptionRefused(t *testing.T) {
 
 // A document is visible only to its own command. Otherwise, replicas that restarted or received other documents would decide differently.
 func TestADocumentIsThereForItsCommandOnly(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
-	next := r.fed.Next(testfed.Stricter)
+	r := newRig(t, fsmtest.New(1, 3))
+	next := r.fed.Next(fsmtest.Stricter)
 	stale := r.fed.Operator("a", r.now)
 	stale.PolicyHash = strings.Repeat("0", 64)
 	if rec := r.offer(stale.Sign(fsm.ActionFederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Code != pci.RejectPolicyMismatch {
@@ -220,9 +228,9 @@ func TestADocumentIsThereForItsCommandOnly(t *testing.T) {
 
 // An adoption changes the constitution and the operators, and may change the addresses of voters.
 func TestAdoptionChangesOperators(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	old, retired := r.fed, r.fed.Operator("a", r.now)
-	fresh := testfed.Key("fresh-operator")
+	fresh := fsmtest.Key("fresh-operator")
 	next := old.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = []federation.Key{fresh.Public()}
 		d.Regions[0].Voters[0].Addresses = []string{"/ip4/192.0.2.7/tcp/4001"}
@@ -232,12 +240,12 @@ func TestAdoptionChangesOperators(t *testing.T) {
 		return map[string]any{"region": "a", "agent_id": id, "agent_type": "PAT", "public_key": fmt.Sprintf("%x", key.Public()), "owner": "acme"}
 	}
 	retired.NowMillis, retired.PolicyHash = r.now, next.Document.Constitution.PolicyHash()
-	if rec := r.submit(retired.Sign("agent.register", register("bob", testfed.Key("agent-bob")), ""))[0]; rec.Code != pci.RejectRoleViolation || rec.HasEntry {
+	if rec := r.submit(retired.Sign("agent.register", register("bob", fsmtest.Key("agent-bob")), ""))[0]; rec.Code != pci.RejectRoleViolation || rec.HasEntry {
 		t.Errorf("a retired operator: %+v", rec)
 	}
 	signer := next.Operator("a", r.now)
 	signer.Key = fresh
-	r.want(pci.Success, signer.Sign("agent.register", register("bob", testfed.Key("agent-bob")), ""))
+	r.want(pci.Success, signer.Sign("agent.register", register("bob", fsmtest.Key("agent-bob")), ""))
 	// The retired key is free again, the new one is not.
 	r.want(pci.RejectInvariantFailed, signer.Sign("agent.register", register("eve", fresh), ""))
 	r.want(pci.Success, signer.Sign("agent.register", register("carol", retired.Key), ""))
@@ -245,8 +253,8 @@ func TestAdoptionChangesOperators(t *testing.T) {
 }
 
 func TestSeveralRegionsNeedAQuorum(t *testing.T) {
-	r := newRig(t, testfed.New(2, 1))
-	next := r.fed.Next(testfed.Stricter)
+	r := newRig(t, fsmtest.New(2, 1))
+	next := r.fed.Next(fsmtest.Stricter)
 	if rec := r.offer(r.adoption(next), next.Document.Canonical()); rec.Code != pci.RejectQuorumFailed || rec.Reason != "needs-quorum" || !rec.HasEntry {
 		t.Fatalf("got %+v", rec)
 	}
@@ -255,7 +263,7 @@ func TestSeveralRegionsNeedAQuorum(t *testing.T) {
 
 // The window is made longer while some nonces of one second are already forgotten. That second must not stay incomplete.
 func TestAdoptionOfAnotherReplayWindow(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	for i := range 30 { // more than one entry makes the region forget
 		a.NowMillis = r.now
@@ -274,11 +282,11 @@ func TestAdoptionOfAnotherReplayWindow(t *testing.T) {
 
 // A follower needs the document to re-execute an adoption, and the document must be a version of its own federation.
 func TestEntriesAcrossAnAdoption(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	first := r.fed
 	a := r.registered("alice")
 	r.want(pci.Success, a.Sign("session.open", open("s1"), ""))
-	adopted := r.adopt(first.Next(testfed.Stricter))
+	adopted := r.adopt(first.Next(fsmtest.Stricter))
 	second := r.fed
 	a.Follow(second.Document)
 	r.want(pci.Success, a.Sign("session.open", open("s2"), ""))
@@ -289,22 +297,22 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 		t.Fatal(err)
 	}
 	other := first.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.5 })
-	unreached := &testfed.Federation{Document: &federation.Document{Version: 1, Name: "test", Constitution: other.Document.Constitution, Regions: other.Document.Regions}}
-	foreign := testfed.New(1, 3, func(d *federation.Document) { d.Name = "elsewhere" })
+	unreached := &fsmtest.Federation{Document: &federation.Document{Version: 1, Name: "test", Constitution: other.Document.Constitution, Regions: other.Document.Regions}}
+	foreign := fsmtest.New(1, 3, func(d *federation.Document) { d.Name = "elsewhere" })
 	for _, c := range []struct {
 		name    string
 		own     *federation.Document
-		offered []*testfed.Federation // before the entries that name them
+		offered []*fsmtest.Federation // before the entries that name them
 		takes   int64                 // entries
 	}{
-		{"own is the first", first.Document, []*testfed.Federation{first, second, third}, r.size()},
-		{"the own document is a later one", third.Document, []*testfed.Federation{first, second, third}, r.size()},
-		{"no own document", nil, []*testfed.Federation{first, second, third}, 0},
-		{"without the second", first.Document, []*testfed.Federation{first}, adopted.Index},
-		{"another document instead of the second", first.Document, []*testfed.Federation{first, other}, adopted.Index},
-		{"own is another second", other.Document, []*testfed.Federation{first, second, third}, adopted.Index},
-		{"own is another first", unreached.Document, []*testfed.Federation{first, second, third}, 0},
-		{"the own document belongs to another federation", foreign.Document, []*testfed.Federation{first, second, third}, 0},
+		{"own is the first", first.Document, []*fsmtest.Federation{first, second, third}, r.size()},
+		{"the own document is a later one", third.Document, []*fsmtest.Federation{first, second, third}, r.size()},
+		{"no own document", nil, []*fsmtest.Federation{first, second, third}, 0},
+		{"without the second", first.Document, []*fsmtest.Federation{first}, adopted.Index},
+		{"another document instead of the second", first.Document, []*fsmtest.Federation{first, other}, adopted.Index},
+		{"own is another second", other.Document, []*fsmtest.Federation{first, second, third}, adopted.Index},
+		{"own is another first", unreached.Document, []*fsmtest.Federation{first, second, third}, 0},
+		{"the own document belongs to another federation", foreign.Document, []*fsmtest.Federation{first, second, third}, 0},
 		{"nothing at hand", second.Document, nil, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -340,7 +348,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 				t.Fatalf("another state: %x and %x, %v", own, root, err)
 			}
 			// A node that was given any of the three can open that state later.
-			for _, own := range []*testfed.Federation{first, second, third} {
+			for _, own := range []*fsmtest.Federation{first, second, third} {
 				again, err := fsm.Open(st, fsm.Config{Region: "a", Own: own.Document})
 				if err != nil {
 					t.Errorf("own document of version %d: %v", own.Document.Version, err)
@@ -376,8 +384,8 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 // A store with altered documents fails the check.
 func TestCheckFindsATouchedDocument(t *testing.T) {
 	for _, prefix := range []byte{'B', 'F'} {
-		r := newRig(t, testfed.New(1, 3))
-		r.adopt(r.fed.Next(testfed.Stricter))
+		r := newRig(t, fsmtest.New(1, 3))
+		r.adopt(r.fed.Next(fsmtest.Stricter))
 		first := r.records(string(prefix))[0]
 		key, value := first.Key, first.Value
 		value[len(value)/2] ^= 1

@@ -8,24 +8,24 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // endorse returns signatures of regions under a vote.
-func endorse(fed *testfed.Federation, v federation.Vote, regions ...string) (list []federation.Endorsement) {
+func endorse(fed *fsmtest.Federation, v federation.Vote, regions ...string) (list []federation.Endorsement) {
 	for _, name := range regions {
-		list = append(list, federation.Endorsement{Region: name, Signature: testfed.Sign(fed.Cosign[name], fed.Document.VoteText(v))})
+		list = append(list, federation.Endorsement{Region: name, Signature: fsmtest.Sign(fed.Cosign[name], fed.Document.VoteText(v))})
 	}
 	return list
 }
 
 // TestStepsTowardsADocument: a step becomes an entry only if the previous steps allow it. Re-executing the ledger gives the same result.
 func TestStepsTowardsADocument(t *testing.T) {
-	r := newRig(t, testfed.New(4, 1))
-	fed, next, other := r.fed, r.fed.Next(testfed.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
-	approval := func(next *testfed.Federation, action string) fsm.Receipt {
-		return r.offer(fed.Operator("a", r.now).Sign(action, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = testfed.Key(action).Seed() }), next.Document.Canonical())
+	r := newRig(t, fsmtest.New(4, 1))
+	fed, next, other := r.fed, r.fed.Next(fsmtest.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
+	approval := func(next *fsmtest.Federation, action string) fsm.Receipt {
+		return r.offer(fed.Operator("a", r.now).Sign(action, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(action).Seed() }), next.Document.Canonical())
 	}
 	if rec := approval(next, fsm.ActionFederationAdopt); rec.Reason != "needs-quorum" {
 		t.Fatalf("adoption by one region: %+v", rec)
@@ -91,15 +91,15 @@ func TestStepsTowardsADocument(t *testing.T) {
 
 // TestApprovalsAreLimited: every node keeps an approved document for ever, so one key must not be able to fill their disks.
 func TestApprovalsAreLimited(t *testing.T) {
-	second := testfed.Key("second operator")
-	r := newRig(t, testfed.New(4, 1, func(d *federation.Document) {
+	second := fsmtest.Key("second operator")
+	r := newRig(t, fsmtest.New(4, 1, func(d *federation.Document) {
 		d.Regions[0].Operators = append(d.Regions[0].Operators, second.Public())
 		slices.SortFunc(d.Regions[0].Operators, func(a, b federation.Key) int { return bytes.Compare(a[:], b[:]) })
 	}))
 	operator, other := r.fed.Operator("a", r.now), r.fed.Operator("a", r.now)
 	other.Key = second
 	count := 0
-	approve := func(by *testfed.Sender) (rec fsm.Receipt, stored bool) {
+	approve := func(by *fsmtest.Sender) (rec fsm.Receipt, stored bool) {
 		count++
 		next := r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.96 + float64(count)/1000 })
 		by.NowMillis = r.now

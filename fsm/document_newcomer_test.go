@@ -7,23 +7,23 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // A thief with one operator's key adds a region that never runs. The recovery key must still be able to remove the thief.
 func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
-	recovery := testfed.Key("a-recovery")
-	first := testfed.New(1, 1, func(d *federation.Document) { d.Regions[0].RecoveryKey = recovery.Public() })
+	recovery := fsmtest.Key("a-recovery")
+	first := fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].RecoveryKey = recovery.Public() })
 	r := testregion.New(t, first, "a")
 	second := first.Next(func(d *federation.Document) {
-		ghost := testfed.New(2, 1).Document.Regions[1]
+		ghost := fsmtest.New(2, 1).Document.Regions[1]
 		ghost.Generation = d.Version
 		d.Regions = append(d.Regions, ghost)
 	})
-	adopt := func(by *testfed.Sender, next *testfed.Federation) fsm.Receipt {
+	adopt := func(by *fsmtest.Sender, next *fsmtest.Federation) fsm.Receipt {
 		proof := by.Sign(fsm.ActionFederationAdopt, next.Adopts(), "")
 		return r.Apply(fsm.EncodeAdopt(r.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]
 	}
@@ -32,7 +32,7 @@ func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 	}
 	third := second.Next(func(d *federation.Document) {
 		d.Regions = slices.Delete(d.Regions, 1, 2)
-		d.Regions[0].Operators = []federation.Key{testfed.Key("new-operator").Public()}
+		d.Regions[0].Operators = []federation.Key{fsmtest.Key("new-operator").Public()}
 	})
 	if rec := adopt(second.Keyholder(recovery, r.Now), third); !rec.Accepted() {
 		t.Errorf("each certificate and each change now need the thief's region, and the recovery key is refused: %s", rec.Reason)
@@ -40,11 +40,11 @@ func TestSecurityRecoveryKeyOutlastsAThief(t *testing.T) {
 }
 
 func withRecoveryKeyOfA(d *federation.Document) {
-	d.Regions[0].RecoveryKey = testfed.Key("a-recovery").Public()
+	d.Regions[0].RecoveryKey = fsmtest.Key("a-recovery").Public()
 }
 
 func addsRegionB(d *federation.Document) {
-	b := testfed.New(2, 1).Document.Regions[1]
+	b := fsmtest.New(2, 1).Document.Regions[1]
 	b.Generation = d.Version
 	d.Regions = append(d.Regions, b)
 }
@@ -52,8 +52,8 @@ func addsRegionB(d *federation.Document) {
 func removesRegionB(d *federation.Document) { d.Regions = d.Regions[:1] }
 
 // adoptWithKey lets the key with a label adopt the document of next.
-func adoptWithKey(r *testregion.Region, label string, next *testfed.Federation) fsm.Receipt {
-	proof := r.Fed.Keyholder(testfed.Key(label), r.Now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+func adoptWithKey(r *testregion.Region, label string, next *fsmtest.Federation) fsm.Receipt {
+	proof := r.Fed.Keyholder(fsmtest.Key(label), r.Now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
 		d.Nonce = next.Document.Digest()
 	})
 	rec := r.Apply(fsm.EncodeAdopt(r.Now, proof.Canonical(), next.Document.Canonical())).Receipts[0]
@@ -70,7 +70,7 @@ func TestOnlyASilentNewcomerIsRemoved(t *testing.T) {
 		s := &fsm.DocumentStep{Step: fsm.StepCommit, Version: 3, Round: 1, Digest: [32]byte{1}}
 		for _, name := range []string{"a", "b"} {
 			text := r.Document().VoteText(federation.Vote{Version: 3, Round: 1, Digest: s.Digest})
-			s.Endorsements = append(s.Endorsements, federation.Endorsement{Region: name, Signature: testfed.Sign(testfed.Key(name+"-cosign"), text)})
+			s.Endorsements = append(s.Endorsements, federation.Endorsement{Region: name, Signature: fsmtest.Sign(fsmtest.Key(name+"-cosign"), text)})
 		}
 		r.Apply(fsm.EncodeDocumentStep(r.Now, s, nil))
 	}
@@ -84,10 +84,10 @@ func TestOnlyASilentNewcomerIsRemoved(t *testing.T) {
 		{"an operator asks", "a-operator", nil, removesRegionB, "needs-quorum"},
 		{"it signed a certificate", "a-recovery", certify, removesRegionB, "has signed a certificate"},
 		{"it voted for a document", "a-recovery", commit, removesRegionB, "needs-quorum"},
-		{"the document keeps it", "a-recovery", nil, testfed.Stricter, "can only remove"},
+		{"the document keeps it", "a-recovery", nil, fsmtest.Stricter, "can only remove"},
 		{"the document removes the first region", "a-recovery", nil, func(d *federation.Document) { d.Regions = d.Regions[1:] }, "would leave"},
 	} {
-		r := testregion.New(t, testfed.New(1, 1, withRecoveryKeyOfA), "a")
+		r := testregion.New(t, fsmtest.New(1, 1, withRecoveryKeyOfA), "a")
 		certify(r) // a certificate from before does not count
 		if rec := adoptWithKey(r, "a-operator", r.Fed.Next(addsRegionB)); !rec.Accepted() {
 			t.Fatal(rec.Reason)
@@ -101,7 +101,7 @@ func TestOnlyASilentNewcomerIsRemoved(t *testing.T) {
 		reexecuteWithoutCertificates(t, r)
 	}
 
-	founded := testregion.New(t, testfed.New(2, 1, withRecoveryKeyOfA, testfed.Later(2), func(d *federation.Document) { d.Regions[1].Generation = 2 }), "a")
+	founded := testregion.New(t, fsmtest.New(2, 1, withRecoveryKeyOfA, fsmtest.Later(2), func(d *federation.Document) { d.Regions[1].Generation = 2 }), "a")
 	if rec := adoptWithKey(founded, "a-recovery", founded.Fed.Next(removesRegionB)); rec.Reason != "needs-quorum" {
 		t.Errorf("the recovery key removes a founding region: %v %q", rec.Code, rec.Reason)
 	}
@@ -132,17 +132,17 @@ func reexecuteWithoutCertificates(t *testing.T, r *testregion.Region) {
 
 // A thief raises the minimum scores above what `bizra federation propose` claims.
 func TestNoConstitutionLocksOutTheRecoveryKey(t *testing.T) {
-	r := testregion.New(t, testfed.New(1, 1, withRecoveryKeyOfA), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, withRecoveryKeyOfA), "a")
 	if rec := adoptWithKey(r, "a-operator", r.Fed.Next(func(d *federation.Document) {
 		d.Constitution.Thresholds.IhsanMin, d.Constitution.Thresholds.SNRMin = 1, 1
 	})); !rec.Accepted() {
 		t.Fatal(rec.Reason)
 	}
-	next := r.Fed.Next(testfed.Stricter)
+	next := r.Fed.Next(fsmtest.Stricter)
 	if rec := adoptWithKey(r, "a-operator", next); rec.Code != pci.RejectIhsanBelowMin {
 		t.Errorf("an operator needs no scores: %v", rec.Code)
 	}
-	if rec := adoptWithKey(r, "a-recovery", r.Fed.Next(testfed.Open)); !rec.Accepted() {
+	if rec := adoptWithKey(r, "a-recovery", r.Fed.Next(fsmtest.Open)); !rec.Accepted() {
 		t.Errorf("the recovery key is refused: %v %q", rec.Code, rec.Reason)
 	}
 }

@@ -7,17 +7,19 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func containsText(text []byte, part string) bool { return bytes.Contains(text, []byte(part)) }
 
 func elevated(more ...any) map[string]any {
-	p := pattern.Pattern{Region: "a", Name: "retries-help", Statement: "A second attempt succeeds.", Belief: 0.8, Entropy: 0.25,
-		Potential: pattern.Potential(0.8, 0.25), Observations: 40}
+	p := pattern.Pattern{
+		Region: "a", Name: "retries-help", Statement: "A second attempt succeeds.", Belief: 0.8, Entropy: 0.25,
+		Potential: pattern.Potential(0.8, 0.25), Observations: 40,
+	}
 	data := p.Data()
 	for i := 0; i+1 < len(more); i += 2 {
 		data[more[i].(string)] = more[i+1]
@@ -27,7 +29,7 @@ func elevated(more ...any) map[string]any {
 
 // TestElevateAPattern: a pattern passes the gates like any proof.
 func TestElevateAPattern(t *testing.T) {
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	r := newRig(t, fed)
 	a := r.registered("alice")
 	for name, c := range map[string]struct {
@@ -67,7 +69,7 @@ func TestElevateAPattern(t *testing.T) {
 
 // TestElevatedPatternIsNoOutcome: elevating a pattern does not count for the agent's reputation.
 func TestElevatedPatternIsNoOutcome(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	before, err := r.view().Conduct("alice")
 	if err != nil {
@@ -88,7 +90,7 @@ func TestElevatedPatternIsNoOutcome(t *testing.T) {
 }
 
 func TestElevatedPatternIsReexecuted(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	r.want(pci.Success, a.Sign("pattern.elevate", elevated(), ""))
 	r.want(pci.RejectSNRBelowMin, a.Sign("pattern.elevate", elevated(), "", snr(0.5)))
@@ -113,7 +115,7 @@ func offeredNames(t *testing.T, r *rig) string {
 
 // TestOfferOfAgents: the region offers its newest patterns, whatever they claim, and one agent cannot take the place of another.
 func TestOfferOfAgents(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	alice, bob := r.registered("alice"), r.registered("bob")
 	r.want(pci.Success, alice.Sign("pattern.elevate", elevated("name", "A", "observations", 1), ""))
 	for _, name := range "abcdefghijklmnopq" {
@@ -128,8 +130,8 @@ func TestOfferOfAgents(t *testing.T) {
 
 // TestReportsOfAChild: only a child reports, at most once in an interval, and each report replaces the last.
 func TestReportsOfAChild(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
-	child := testfed.NewChild("x", 1)
+	r := newRig(t, fsmtest.New(1, 3))
+	child := fsmtest.NewChild("x", 1)
 	r.want(pci.Success, child.Register(r.operator().Sender, "a"))
 	data := func(name string) map[string]any {
 		return map[string]any{"region": "a", "child": "x", "patterns": pattern.ListData([]pattern.Item{{Name: name, Statement: "s"}})}

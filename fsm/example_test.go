@@ -8,9 +8,9 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // example is one block of the worked example, with the line above it.
@@ -47,7 +47,7 @@ func TestWorkedExample(t *testing.T) {
 }
 
 func workedExample(t *testing.T) []example {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	a := r.registered("alice")
 	opened := r.want(pci.Success, a.Sign("session.open", open("s1"), ""))
 	r.want(pci.Success, a.Sign("session.transition", to("s1", "active"), opened.Head))
@@ -85,9 +85,11 @@ func TestGovernanceNumbers(t *testing.T) {
 		t.Fatal(err)
 	}
 	b, th := c.Breaker, c.Thresholds
-	for name, value := range map[string]any{"after": b.After, "throttle_below": b.ThrottleBelow, "restore_above": b.RestoreAbove, "mute_after": b.MuteAfter,
+	for name, value := range map[string]any{
+		"after": b.After, "throttle_below": b.ThrottleBelow, "restore_above": b.RestoreAbove, "mute_after": b.MuteAfter,
 		"mute_below": b.MuteBelow, "probation_failures": b.ProbationFailures, "throttled_per_minute": b.ThrottledPerMinute,
-		"mute_ms": fmt.Sprintf("%d minutes", b.MuteMillis/60_000), "mute_ms_max": fmt.Sprintf("%d hour", b.MuteMillisMax/3_600_000)} {
+		"mute_ms": fmt.Sprintf("%d minutes", b.MuteMillis/60_000), "mute_ms_max": fmt.Sprintf("%d hour", b.MuteMillisMax/3_600_000),
+	} {
 		if want := fmt.Sprintf("%#q (%v)", name, value); !strings.Contains(string(doc), want) {
 			t.Errorf("the document does not say %s", want)
 		}

@@ -10,16 +10,16 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // worker is an agent with its own session. The test decides whether its steps succeed.
 type worker struct {
-	*testfed.Sender
+	*fsmtest.Sender
 	r    *rig
 	head string
 	next int
@@ -259,7 +259,7 @@ func (r *rig) checkBreakers(want string) {
 
 // TestReputation compares the reputation with that of a separate NTU unit.
 func TestReputation(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Lenient))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Lenient))
 	w := r.worker("alice")
 	own, err := ntu.New(ntu.Config{Window: 12})
 	if err != nil {
@@ -295,7 +295,7 @@ func TestReputation(t *testing.T) {
 func TestNobodyIsLockedOut(t *testing.T) {
 	muted := 0
 	rapid.Check(t, func(rt *rapid.T) {
-		r := newRig(t, testfed.New(1, 3))
+		r := newRig(t, fsmtest.New(1, 3))
 		w := r.worker("alice")
 		for range rapid.IntRange(1, 120).Draw(rt, "acts") {
 			r.now += int64(rapid.SampledFrom([]int{0, 0, 1_000, 20_000, 61_000, 400_000}).Draw(rt, "wait"))
@@ -331,7 +331,7 @@ func TestNobodyIsLockedOut(t *testing.T) {
 
 // TestForgedDecisionsAreRefused re-executes ledgers in which a decision is missing, early or altered.
 func TestForgedDecisionsAreRefused(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	w := r.worker("alice")
 	for range 14 {
 		w.good()

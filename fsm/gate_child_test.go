@@ -7,8 +7,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestOneChildCannotUseUpItsParent lets one region send as much as it can for three minutes, while another anchors every ten seconds.
@@ -28,7 +28,7 @@ func TestOneChildCannotUseUpItsParent(t *testing.T) {
 		"large refusals":    {1, func(c child) *pci.Envelope { return c.anchors("r000", []byte(strings.Repeat("\x01", 7000)), nil) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, testfed.New(1, 3, testfed.Lenient))
+			r := newRig(t, fsmtest.New(1, 3, fsmtest.Lenient))
 			c := r.child("leaf", regions)
 			var entries, bytes, largest int64
 			for ; r.now <= start+minutes*minute; r.now += 10_000 {
@@ -62,7 +62,7 @@ func TestOneChildCannotUseUpItsParent(t *testing.T) {
 }
 
 func TestSmallChildrenMayAnchorEverySecond(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	c := r.child("leaf", 7)
 	for saved := true; saved; { // uses up what the region had saved
 		saved = r.submit(c.anchors("a", nil, nil))[0].HasEntry
@@ -74,7 +74,7 @@ func TestSmallChildrenMayAnchorEverySecond(t *testing.T) {
 }
 
 func TestAdoptionsOfAChildAreLimited(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	c := r.child("leaf", 2)
 	for range fsm.ChildAdoptionsPerDay {
 		r.now += 10_000
@@ -90,8 +90,8 @@ func TestAdoptionsOfAChildAreLimited(t *testing.T) {
 }
 
 func TestRegionsOfAChildAreLimited(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
-	r.refusedAs("child-too-large", withEntry, r.registration("large", testfed.NewChild("large", fsm.ChildRegionsMax+1).Document))
+	r := newRig(t, fsmtest.New(1, 3))
+	r.refusedAs("child-too-large", withEntry, r.registration("large", fsmtest.NewChild("large", fsm.ChildRegionsMax+1).Document))
 	c := r.child("leaf", 2)
 	for i := 2; i < fsm.ChildRegionsEverMax; i++ {
 		r.now += hour
@@ -105,16 +105,16 @@ func TestRegionsOfAChildAreLimited(t *testing.T) {
 
 // TestLargestChildFitsInEnvelopes uses the most regions, the longest names and the largest document.
 func TestLargestChildFitsInEnvelopes(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	long := strings.Repeat("x", 59)
-	c := child{testfed.NewChild(long+"leaf", fsm.ChildRegionsMax, testfed.Later(1<<52)), r}
+	c := child{fsmtest.NewChild(long+"leaf", fsm.ChildRegionsMax, fsmtest.Later(1<<52)), r}
 	for i := range c.Document.Regions {
 		region := &c.Document.Regions[i]
 		c.LogKeys[long+region.Name], c.Cosign[long+region.Name] = c.LogKeys[region.Name], c.Cosign[region.Name]
 		region.Name, region.Generation = long+region.Name, 1<<52
 	}
 	for d := c.Document; len(d.Canonical()) < fsm.ChildDocumentBytesMax-70; {
-		d.Regions[0].Retired = append(d.Regions[0].Retired, testfed.Key(fmt.Sprint(len(d.Regions[0].Retired))).Public())
+		d.Regions[0].Retired = append(d.Regions[0].Retired, fsmtest.Key(fmt.Sprint(len(d.Regions[0].Retired))).Public())
 	}
 	c.Document.Regions[1].Voters[0].Name += strings.Repeat("x", fsm.ChildDocumentBytesMax-len(c.Document.Canonical()))
 	r.want(pci.Success, c.Register(r.operator().Sender, "a"))
@@ -131,8 +131,8 @@ func TestLargestChildFitsInEnvelopes(t *testing.T) {
 }
 
 func TestChildrenOfARegionAreLimited(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
-	d := testfed.NewChild("leaf", 1).Document
+	r := newRig(t, fsmtest.New(1, 3))
+	d := fsmtest.NewChild("leaf", 1).Document
 	for i := range fsm.ChildrenMax {
 		r.want(pci.Success, r.registration(fmt.Sprint(i), d))
 	}
@@ -143,21 +143,21 @@ func TestChildrenOfARegionAreLimited(t *testing.T) {
 
 // A child of one region uses up its share, and goes on with new keys. A node charges the source for every refusal but RATE_LIMITED.
 func TestNewKeysAreNeverOnlyRateLimited(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Lenient))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Lenient))
 	c := r.child("leaf", 1)
 	bad := &fsm.Adoption{Document: []byte(`{"version":2}`)}
 	for r.submit(c.brings("a", bad))[0].HasEntry {
 		continue
 	}
 	r.refusedAs(fsm.ReasonChildQuota, withoutEntry, c.brings("a", bad))
-	c.Cosign["a"] = testfed.Key("stranger")
+	c.Cosign["a"] = fsmtest.Key("stranger")
 	r.refusedAs(fsm.ReasonChildKey, withoutEntry, c.brings("a", bad))
 }
 
 // Anybody may send the adoption of a child of one region. A document with thousands of faults takes milliseconds to parse.
 func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 	const faults = 4000
-	r := newRig(t, testfed.New(1, 1))
+	r := newRig(t, fsmtest.New(1, 1))
 	c := r.child("leaf", 1)
 	_, genuine := c.adoption(unchanged)
 	var unknown strings.Builder
@@ -171,9 +171,11 @@ func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 	if err != nil || forged.Verify() == nil {
 		t.Fatalf("the proof was not forged: %v", err)
 	}
-	c.Cosign["a"] = testfed.Key("stranger")
-	for name, proof := range map[string]*pci.Envelope{"no proof": nil, "the proof of another document": genuine.Proof, "a false signature": forged,
-		"the stranger's proof": c.Keyholder(testfed.Key("stranger"), r.now).Sign(fsm.ActionFederationAdopt, adopts, "")} {
+	c.Cosign["a"] = fsmtest.Key("stranger")
+	for name, proof := range map[string]*pci.Envelope{
+		"no proof": nil, "the proof of another document": genuine.Proof, "a false signature": forged,
+		"the stranger's proof": c.Keyholder(fsmtest.Key("stranger"), r.now).Sign(fsm.ActionFederationAdopt, adopts, ""),
+	} {
 		env := c.brings("a", &fsm.Adoption{Document: document, Proof: proof})
 		if n := testing.AllocsPerRun(1, func() { r.refusedAs(fsm.ReasonChildAdoption, withoutEntry, env) }); n > faults {
 			t.Errorf("with %s, the refusal took %.0f allocations: the document was parsed", name, n)
@@ -182,8 +184,8 @@ func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 }
 
 func TestOneOperatorOfSeveralCannotChangeChildren(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.TwoOperators))
-	register, err := fsm.RegisterChildData("a", "leaf", testfed.NewChild("leaf", 1).Document)
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
+	register, err := fsm.RegisterChildData("a", "leaf", fsmtest.NewChild("leaf", 1).Document)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,7 +194,7 @@ func TestOneOperatorOfSeveralCannotChangeChildren(t *testing.T) {
 		data   map[string]any
 	}{{fsm.ActionChildRegister, register}, {fsm.ActionChildRemove, map[string]any{"region": "a", "child": "leaf"}}} {
 		r.want(pci.RejectRoleViolation, r.byOperator(step.action, step.data))
-		if err := r.fed.Document.Cosign("a", step.action, step.data, &federation.Cosigners{AtMillis: r.now}, testfed.Key("a-bob")); err != nil {
+		if err := r.fed.Document.Cosign("a", step.action, step.data, &federation.Cosigners{AtMillis: r.now}, fsmtest.Key("a-bob")); err != nil {
 			t.Fatal(err)
 		}
 		r.want(pci.Success, r.byOperator(step.action, step.data))

@@ -7,14 +7,14 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // fill sends proofs of an agent until one makes no entry, and returns how many did, their bytes and the receipt of the last one.
-func (r *rig) fill(a *testfed.Sender, most int) (entries, bytes int, last fsm.Receipt) {
+func (r *rig) fill(a *fsmtest.Sender, most int) (entries, bytes int, last fsm.Receipt) {
 	r.t.Helper()
 	a.NowMillis = r.now
 	for range most {
@@ -72,7 +72,7 @@ func TestQuotas(t *testing.T) {
 			}
 			for range 20 { // an operator has to be able to act, whatever the agents do
 				r.want(pci.RejectInvariantFailed, r.fed.Operator("a", r.now).Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "nobody"}, "",
-					func(d *pci.Draft) { d.Nonce = testfed.Key(fmt.Sprint(name, r.size())).Seed() }))
+					func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint(name, r.size())).Seed() }))
 			}
 			r.checkBreakers("")
 		})
@@ -82,7 +82,7 @@ func TestQuotas(t *testing.T) {
 // TestOneAgentCannotFillTheLedger sends the largest steps under the default rules, with a smaller quota.
 func TestOneAgentCannotFillTheLedger(t *testing.T) {
 	const quota = 4 << 20
-	r := newRig(t, testfed.New(1, 3, testfed.DefaultRules, func(d *federation.Document) { d.Constitution.Limits.BytesPerDay = quota }))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.DefaultRules, func(d *federation.Document) { d.Constitution.Limits.BytesPerDay = quota }))
 	a := r.registered("alice")
 	text, bytes := strings.Repeat("lorem ipsum ", 3700), 0
 	for i := range 2 * quota / len(text) {
@@ -108,7 +108,7 @@ func TestOneAgentCannotFillTheLedger(t *testing.T) {
 // TestNewKeysBringNoQuota: with open registration, making more keys gives no more quota.
 func TestNewKeysBringNoQuota(t *testing.T) {
 	const quota = 20
-	r := newRig(t, testfed.New(1, 3, testfed.Open, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = quota }))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = quota }))
 	registered := r.registered("registered")
 	low := func(d *pci.Draft) { d.IhsanScore = 0 }
 	entries := 0

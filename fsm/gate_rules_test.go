@@ -9,10 +9,10 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 var (
@@ -27,7 +27,7 @@ func computing(session string, effects []effect.Effect, more ...any) map[string]
 }
 
 func TestRulesJudgeStepsIntoComputing(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	a := r.registered("alice")
 	head := r.walk(a, "s", "active").Head
 	for name, c := range map[string]struct {
@@ -84,7 +84,7 @@ func TestRulesJudgeStepsIntoComputing(t *testing.T) {
 }
 
 func TestEffectsOutsideComputing(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice := r.registered("alice")
 	head := r.walk(alice, "s", "active").Head
 	claims := [][]any{
@@ -118,28 +118,28 @@ func TestEffectsOutsideComputing(t *testing.T) {
 // An agent whose commands fail or are denied is still honest. It must not be locked out.
 func TestFailuresAndDenialsLockNobodyOut(t *testing.T) {
 	const calls = 100 // in a minute, which is more than the refusals that another agent may have
-	for name, next := range map[string]func(r *rig, a *testfed.Sender, head string) string{
-		"failed": func(r *rig, a *testfed.Sender, head string) string {
+	for name, next := range map[string]func(r *rig, a *fsmtest.Sender, head string) string{
+		"failed": func(r *rig, a *fsmtest.Sender, head string) string {
 			for _, state := range []string{"computing", "failed", "recovered", "active"} {
 				head = r.want(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
 			}
 			return head
 		},
-		"denied": func(r *rig, a *testfed.Sender, head string) string {
+		"denied": func(r *rig, a *fsmtest.Sender, head string) string {
 			r.want(pci.RejectFateViolation, a.Sign("session.transition", computing("s", []effect.Effect{deletesHome}), head))
 			return head
 		},
-		"not approved": func(r *rig, a *testfed.Sender, head string) string {
+		"not approved": func(r *rig, a *fsmtest.Sender, head string) string {
 			r.want(pci.RejectFateViolation, a.Sign("session.transition", computing("s", []effect.Effect{discardsEdits}, "approval", strings.Repeat("ab", 32)), head))
 			return head
 		},
-		"without effects": func(r *rig, a *testfed.Sender, head string) string {
+		"without effects": func(r *rig, a *fsmtest.Sender, head string) string {
 			r.want(pci.RejectFateViolation, a.Sign("session.transition", without(to("s", "computing"), "effects"), head))
 			return head
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newRig(t, testfed.New(1, 3, testfed.Rules))
+			r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 			a := r.registered("alice")
 			head := r.walk(a, "s", "active").Head
 			for range calls {
@@ -176,7 +176,7 @@ func costly(d *federation.Document) {
 // commands of 512 KiB. It must end within 3 minutes, or every voter stops, also after each restart. And one agent must not be able to
 // slow the region down.
 func TestJudgingIsCheap(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, costly))
+	r := newRig(t, fsmtest.New(1, 3, costly))
 	a := r.registered("alice")
 	var effects []effect.Effect
 	for _, what := range effect.Things() {

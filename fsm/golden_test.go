@@ -15,12 +15,12 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 var rewriteGolden = flag.Bool("rewrite-golden", false, "write testdata/*.golden anew, after a change of the state version")
@@ -41,10 +41,10 @@ func TestGoldenCommands(t *testing.T) {
 		pci.RejectRateLimited, pci.RejectFateViolation, pci.RejectBudgetExceeded,
 	}
 	t.Run("commands", func(t *testing.T) {
-		newGolden(t, testfed.New(1, 3, testfed.Rules, memoryRule(effect.Ask, "remote"))).check(t, "testdata/commands.golden", met)
+		newGolden(t, fsmtest.New(1, 3, fsmtest.Rules, memoryRule(effect.Ask, "remote"))).check(t, "testdata/commands.golden", met)
 	})
 	t.Run("market", func(t *testing.T) {
-		g := newGolden(t, testfed.New(1, 3, testfed.Rules, testfed.Lenient, testfed.Market))
+		g := newGolden(t, fsmtest.New(1, 3, fsmtest.Rules, fsmtest.Lenient, fsmtest.Market))
 		g.market = true
 		g.check(t, "testdata/market.golden", append(met, pci.RejectADLGiniExceeded, pci.RejectADLNegativeHolding, pci.RejectADLInvalidTx, pci.RejectADLDustAmount))
 		epochs, err := g.r.view().Epochs(1<<40, fsm.PageMax)
@@ -53,8 +53,8 @@ func TestGoldenCommands(t *testing.T) {
 		}
 	})
 	t.Run("children", func(t *testing.T) {
-		g := newGolden(t, testfed.New(1, 3))
-		c := child{testfed.NewChild("leaf", 13), g.r}
+		g := newGolden(t, fsmtest.New(1, 3))
+		c := child{fsmtest.NewChild("leaf", 13), g.r}
 		g.submit(c.Register(g.operator, "a"), c.next("a"), c.next("b"))
 		next, a := c.adoption(dropped("m"))
 		g.submit(c.brings("a", a), c.next("c"))
@@ -121,8 +121,8 @@ var goldenRuleDecisions = []string{
 type golden struct {
 	r        *rig
 	rng      *rand.Rand
-	agents   []*testfed.Sender // two that flood, two that make mistakes, the others seldom do
-	operator *testfed.Sender
+	agents   []*fsmtest.Sender // two that flood, two that make mistakes, the others seldom do
+	operator *fsmtest.Sender
 	market   bool                   // the region has one
 	tips     map[string][]goldenTip // by session: heads that a proof was told of, stale ones among them
 	opened   int
@@ -144,7 +144,7 @@ type goldenTip struct {
 	state session.State
 }
 
-func newGolden(t *testing.T, fed *testfed.Federation) *golden {
+func newGolden(t *testing.T, fed *fsmtest.Federation) *golden {
 	g := &golden{
 		r: newRig(t, fed), rng: rand.New(rand.NewPCG(goldenSeed, 0)), operator: fed.Operator("a", start),
 		tips: map[string][]goldenTip{}, log: sha256.New(), receipts: sha256.New(), codes: map[pci.Code]int{}, reasons: map[string]int{},
@@ -254,7 +254,7 @@ func (g *golden) memorise() {
 	data := note(s.Scope, text)
 	if recent := g.memories[max(0, len(g.memories)-3):]; len(recent) > 0 && g.dice(4) > 0 {
 		if s.Replaces = pick(g, recent); g.dice(3) == 0 {
-			g.submit(forget(pick(g, []*testfed.Sender{a, a, g.operator}), s.Replaces))
+			g.submit(forget(pick(g, []*fsmtest.Sender{a, a, g.operator}), s.Replaces))
 			return
 		}
 		data["replaces"] = s.Replaces
@@ -271,7 +271,7 @@ func (g *golden) operate() {
 	g.operator.NowMillis = g.r.now
 	voter := map[string]any{
 		"region": "a", "op": "add", "name": fmt.Sprintf("n%d", g.commands),
-		"node": fmt.Sprintf("%x", testfed.Key(fmt.Sprintf("voter-%d", g.commands%9)).Public()),
+		"node": fmt.Sprintf("%x", fsmtest.Key(fmt.Sprintf("voter-%d", g.commands%9)).Public()),
 	}
 	switch g.dice(9) {
 	case 0:
@@ -372,7 +372,7 @@ func (g *golden) proof() *pci.Envelope {
 }
 
 // trade is a step in the market, of an agent for its owner or of the operator for the treasury.
-func (g *golden) trade(a *testfed.Sender, change func(*pci.Draft)) *pci.Envelope {
+func (g *golden) trade(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope {
 	price := int64(market.Credit)*int64(5+g.dice(10)) + int64(g.dice(1000))
 	if g.careless || g.dice(12) == 0 {
 		price = pick(g, []int64{market.Credit - 1, market.Credit, 40 * market.Credit, 400 * market.Credit})
@@ -396,7 +396,7 @@ func (g *golden) trade(a *testfed.Sender, change func(*pci.Draft)) *pci.Envelope
 	}
 }
 
-func (g *golden) open(a *testfed.Sender, change func(*pci.Draft)) *pci.Envelope {
+func (g *golden) open(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope {
 	var others []string
 	for _, o := range g.agents {
 		if o != a && g.dice(16) > 0 {

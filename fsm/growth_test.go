@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // metered counts the reads and writes of a store.
@@ -70,7 +70,7 @@ func (m *metered) cost(of func()) cost {
 type growing struct {
 	*rig
 	st     *metered
-	agents []*testfed.Sender
+	agents []*fsmtest.Sender
 	opened int
 }
 
@@ -128,7 +128,7 @@ func (g *growing) costs() map[string]cost {
 func TestCostsDoNotGrowWithTheLedger(t *testing.T) {
 	const small, large, levels = 600, 6000, 2.0
 	g := &growing{st: &metered{Store: store.NewMemory()}}
-	g.rig = &rig{t: t, fed: testfed.New(1, 1, testfed.Open), st: g.st, now: start}
+	g.rig = &rig{t: t, fed: fsmtest.New(1, 1, fsmtest.Open), st: g.st, now: start}
 	g.rig.open()
 	g.apply(fsm.EncodeGenesis(g.now, g.fed.Document.Canonical()))
 	for i := range 8 {

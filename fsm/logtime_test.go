@@ -6,14 +6,14 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const oneHour = 60 * minute
 
 // setClocks sets every clock, that of the region and those of the agents.
-func (r *rig) setClocks(millis int64, agents ...*testfed.Sender) {
+func (r *rig) setClocks(millis int64, agents ...*fsmtest.Sender) {
 	r.now = millis
 	for _, a := range agents {
 		a.NowMillis = millis
@@ -23,7 +23,7 @@ func (r *rig) setClocks(millis int64, agents ...*testfed.Sender) {
 // TestARegionWhoseClocksWereAhead: all clocks are a year ahead for one proof, as after a start before the time is synchronised. The
 // region serves again as soon as they are right, and log time still advances.
 func TestARegionWhoseClocksWereAhead(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a, operator := r.registered("alice"), r.fed.Operator("a", r.now)
 	operator.Sign("session.open", open("x"), "") // the count of its nonces is ahead of those used above
 	right := r.now
@@ -45,7 +45,7 @@ func TestARegionWhoseClocksWereAhead(t *testing.T) {
 
 // TestLogTimeCatchesUp: log time is the leader's clock again after twice the time by which it was ahead.
 func TestLogTimeCatchesUp(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	right := r.now
 	r.setClocks(right+oneHour, a)
@@ -67,7 +67,7 @@ func TestLogTimeCatchesUp(t *testing.T) {
 // TestAProofIsTakenOnceWhateverTheClocksDo: the clocks jump ahead, so that the replay window forgets a nonce, and back. The proof is
 // fresh again by its timestamp, and it must get its first receipt.
 func TestAProofIsTakenOnceWhateverTheClocksDo(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	proof := a.Sign("session.open", open("s"), "")
 	first := r.want(pci.Success, proof)
@@ -85,7 +85,7 @@ func TestAProofIsTakenOnceWhateverTheClocksDo(t *testing.T) {
 
 // TestAnApprovalEndsByTheClocks: an approval ends when its approver said, though log time is ahead. A clock that is set back does not prolong it.
 func TestAnApprovalEndsByTheClocks(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Rules))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
 	right := r.now
 	r.setClocks(right+oneHour, alice, boss)
@@ -113,7 +113,7 @@ func TestAnApprovalEndsByTheClocks(t *testing.T) {
 func TestLogTimeWhateverTheClocksDo(t *testing.T) {
 	ahead := 0
 	rapid.Check(t, func(rt *rapid.T) {
-		r := newRig(t, testfed.New(1, 3))
+		r := newRig(t, fsmtest.New(1, 3))
 		a := r.registered("alice")
 		last, clock := r.now, r.now
 		for i := range rapid.IntRange(1, 20).Draw(rt, "proofs") {

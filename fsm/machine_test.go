@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const start = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
@@ -19,14 +19,14 @@ const start = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
 // rig is a founded machine with its own clock.
 type rig struct {
 	t     testing.TB
-	fed   *testfed.Federation
+	fed   *fsmtest.Federation
 	st    store.Store
 	m     *fsm.Machine
 	index uint64
 	now   int64
 }
 
-func newRig(t testing.TB, fed *testfed.Federation) *rig {
+func newRig(t testing.TB, fed *fsmtest.Federation) *rig {
 	t.Helper()
 	r := &rig{t: t, fed: fed, st: store.NewMemory(), now: start}
 	r.open()
@@ -103,12 +103,14 @@ func (r *rig) view() *fsm.View {
 func (r *rig) size() int64 { return r.m.Size() }
 
 // registered gives an agent that the operator has registered.
-func (r *rig) registered(id string) *testfed.Sender {
+func (r *rig) registered(id string) *fsmtest.Sender {
 	r.t.Helper()
 	a := r.fed.Agent(id, r.now)
-	r.want(pci.Success, r.fed.Operator("a", r.now).Sign("agent.register", map[string]any{"region": "a", "agent_id": id,
-		"agent_type": "PAT", "public_key": fmt.Sprintf("%x", a.Key.Public()), "owner": "acme"}, "", func(d *pci.Draft) {
-		d.Nonce = testfed.Key("nonce-" + id).Seed()
+	r.want(pci.Success, r.fed.Operator("a", r.now).Sign("agent.register", map[string]any{
+		"region": "a", "agent_id": id,
+		"agent_type": "PAT", "public_key": fmt.Sprintf("%x", a.Key.Public()), "owner": "acme",
+	}, "", func(d *pci.Draft) {
+		d.Nonce = fsmtest.Key("nonce-" + id).Seed()
 	}))
 	return a
 }
@@ -126,11 +128,11 @@ func open(session string, more ...string) map[string]any {
 }
 
 func to(session, state string, more ...any) map[string]any {
-	return testfed.Transition(session, state, more...)
+	return fsmtest.Transition(session, state, more...)
 }
 
 func TestSessionFromOpenToTerminated(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	rec := r.want(pci.Success, a.Sign("session.open", open("s1"), ""))
 	for _, state := range []string{"active", "computing", "validated", "committed", "terminated"} {
@@ -153,7 +155,7 @@ func TestSessionFromOpenToTerminated(t *testing.T) {
 }
 
 func TestGatesRefuseInOrder(t *testing.T) {
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	r := newRig(t, fed)
 	a := r.registered("alice")
 	bad := func(d *pci.Draft) { d.IhsanScore, d.SNRScore, d.PolicyHash = 0.9, 0.5, "other" }
@@ -199,7 +201,7 @@ func TestGatesRefuseInOrder(t *testing.T) {
 }
 
 func TestRetryGetsItsFirstReceipt(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	opened, refused := a.Sign("session.open", open("s"), ""), a.Sign("session.open", open("s"), "")
 	first, second := r.want(pci.Success, opened), r.want(pci.RejectStateMismatch, refused)
@@ -221,7 +223,7 @@ func TestRetryGetsItsFirstReceipt(t *testing.T) {
 }
 
 func TestNonceIsRememberedAndForgotten(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	nonce := func(d *pci.Draft) { d.Nonce = [32]byte{7} }
 	r.want(pci.RejectIhsanBelowMin, a.Sign("session.open", open("s"), "", nonce, func(d *pci.Draft) { d.IhsanScore = 0 }))
@@ -245,7 +247,7 @@ func (r *rig) records(prefix string) []store.Write {
 func (r *rig) count(prefix []byte) int { return len(r.records(string(prefix))) }
 
 func TestRefusalsAreLimitedPerMinute(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Lenient))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Lenient))
 	a, b := r.registered("alice"), r.registered("bob")
 	low := func(d *pci.Draft) { d.IhsanScore = 0 }
 	for i := range 60 {
@@ -266,7 +268,7 @@ func TestRefusalsAreLimitedPerMinute(t *testing.T) {
 }
 
 func TestLogTimeNeverGoesBack(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	r.now += 5_000
 	first := r.want(pci.Success, a.Sign("session.open", open("s"), ""))
@@ -283,7 +285,7 @@ func TestLogTimeNeverGoesBack(t *testing.T) {
 }
 
 func TestAnotherDocumentStopsTheMachine(t *testing.T) {
-	fed, other := testfed.New(1, 3), testfed.New(1, 3, testfed.Open)
+	fed, other := fsmtest.New(1, 3), fsmtest.New(1, 3, fsmtest.Open)
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Own: fed.Document})
 	if err != nil {
 		t.Fatal(err)

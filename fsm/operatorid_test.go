@@ -4,14 +4,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 func TestSecurityOperatorCannotSignUnderAnotherName(t *testing.T) {
-	fed := testfed.New(1, 1)
+	fed := fsmtest.New(1, 1)
 	r := testregion.New(t, fed, "a")
 	ada := fed.Agent("approver-ada", r.Now)
 	r.Accept(fed.Operator("a", r.Now).Register("a", ada))
@@ -25,9 +25,9 @@ func TestSecurityOperatorCannotSignUnderAnotherName(t *testing.T) {
 
 // TestOperatorsIDsBelongToTheirKeys: an id of the operators' form names the key that signed, also where anybody may register.
 func TestOperatorsIDsBelongToTheirKeys(t *testing.T) {
-	fed := testfed.New(1, 1, testfed.Open, testfed.Market)
+	fed := fsmtest.New(1, 1, fsmtest.Open, fsmtest.Market)
 	r := testregion.New(t, fed, "a")
-	operator, other := fed.Operator("a", r.Now), outcome.OperatorID(testfed.Key("other").Public())
+	operator, other := fed.Operator("a", r.Now), outcome.OperatorID(fsmtest.Key("other").Public())
 	pay := func(id string) *pci.Envelope {
 		return operator.Sign("market.pay", map[string]any{"region": "a", "to": "ada", "amount_micro": 1_000_000}, "", func(d *pci.Draft) { d.AgentID = id })
 	}

@@ -7,8 +7,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // cosigned adds the signatures of further operators to an action's data.
@@ -24,13 +24,13 @@ func cosigned(t *testing.T, d *federation.Document, action string, data map[stri
 // TestSeveralOperators: a change of the voters or the document needs two operators, or the recovery key. Whoever has one operator's key
 // can change neither.
 func TestSeveralOperators(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.TwoOperators))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
 	doc, at := r.fed.Document, r.now
-	bob, eve, recovery := testfed.Key("a-bob"), testfed.Key("a-eve"), testfed.Key("a-recovery")
+	bob, eve, recovery := fsmtest.Key("a-bob"), fsmtest.Key("a-eve"), fsmtest.Key("a-recovery")
 	remove := map[string]any{"region": "a", "op": fsm.VoterRemove, "node": federation.Key(r.fed.Nodes["a"][2].Public()).String()}
 	other := map[string]any{"region": "a", "op": fsm.VoterRemove, "node": federation.Key(r.fed.Nodes["a"][1].Public()).String()}
-	signers := map[*pci.PrivateKey]*testfed.Sender{}
-	by := func(key *pci.PrivateKey) *testfed.Sender {
+	signers := map[*pci.PrivateKey]*fsmtest.Sender{}
+	by := func(key *pci.PrivateKey) *fsmtest.Sender {
 		if signers[key] == nil {
 			signers[key] = r.fed.Operator("a", r.now)
 			signers[key].Key = key
@@ -47,7 +47,7 @@ func TestSeveralOperators(t *testing.T) {
 	}{
 		{"one operator", bob, remove, few},
 		{"one operator twice", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, bob, bob), few},
-		{"a stranger's signature", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, testfed.Key("mallory")), few},
+		{"a stranger's signature", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, fsmtest.Key("mallory")), few},
 		{"a node's signature", bob, cosigned(t, doc, fsm.ActionRegionVoter, remove, at, r.fed.Nodes["a"][0]), few},
 		{"a signature under another change", bob, cosignersOf(remove, cosigned(t, doc, fsm.ActionRegionVoter, other, at, eve)), few},
 		{"a signature under another action", bob, cosigned(t, doc, fsm.ActionFederationAdopt, remove, at, eve), few},
@@ -69,7 +69,7 @@ func TestSeveralOperators(t *testing.T) {
 	transfer := map[string]any{"region": "a", "op": fsm.VoterTransfer, "node": federation.Key(r.fed.Nodes["a"][0].Public()).String()}
 	r.want(pci.Success, by(bob).Sign(fsm.ActionRegionVoter, transfer, ""))
 
-	next := r.fed.Next(testfed.Stricter)
+	next := r.fed.Next(fsmtest.Stricter)
 	if rec := r.offer(by(bob).Sign(fsm.ActionFederationAdopt, next.Adopts(), ""), next.Document.Canonical()); rec.Reason != few {
 		t.Errorf("one operator adopts a document: %v %s", rec.Code, rec.Reason)
 	}
@@ -101,15 +101,15 @@ func cosignersOf(data, other map[string]any) map[string]any {
 // TestNewestApprovalCounts: two operators approve a document, and later another one in its place. Neither can go back to the first alone, with an old
 // signature of the other. If one of them approves another document with the third operator, the first document is approved no more.
 func TestNewestApprovalCounts(t *testing.T) {
-	r := newRig(t, testfed.New(4, 1, testfed.TwoOperators))
+	r := newRig(t, fsmtest.New(4, 1, fsmtest.TwoOperators))
 	doc := r.fed.Document
-	first, second := r.fed.Next(testfed.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
-	signers := map[string]*testfed.Sender{}
+	first, second := r.fed.Next(fsmtest.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
+	signers := map[string]*fsmtest.Sender{}
 	for _, name := range []string{"a-bob", "a-eve", "a-operator"} {
 		signers[name] = r.fed.Operator("a", r.now)
-		signers[name].Key = testfed.Key(name)
+		signers[name].Key = fsmtest.Key(name)
 	}
-	approve := func(by string, next *testfed.Federation, data map[string]any, want string) {
+	approve := func(by string, next *fsmtest.Federation, data map[string]any, want string) {
 		t.Helper()
 		r.now += 1000
 		signers[by].NowMillis = r.now
@@ -118,7 +118,7 @@ func TestNewestApprovalCounts(t *testing.T) {
 			t.Fatalf("approval by %s: %v %q, want reason %q", by, rec.Code, rec.Reason, want)
 		}
 	}
-	approved := func(want ...*testfed.Federation) {
+	approved := func(want ...*fsmtest.Federation) {
 		t.Helper()
 		c, err := r.view().Choice()
 		if err != nil {
@@ -129,8 +129,8 @@ func TestNewestApprovalCounts(t *testing.T) {
 			t.Errorf("the region approves %x, want %d documents", got, len(want))
 		}
 	}
-	both := func(next *testfed.Federation, with string) map[string]any {
-		return cosigned(t, doc, fsm.ActionFederationApprove, next.Adopts(), r.now, testfed.Key(with))
+	both := func(next *fsmtest.Federation, with string) map[string]any {
+		return cosigned(t, doc, fsm.ActionFederationApprove, next.Adopts(), r.now, fsmtest.Key(with))
 	}
 	old := both(first, "a-eve")
 	approve("a-bob", first, old, "")
@@ -147,14 +147,14 @@ func TestNewestApprovalCounts(t *testing.T) {
 // TestCosignersAfterWrongClocks: signatures expire by the leader's clock, not by log time, which stays ahead after clocks were wrong.
 func TestCosignersAfterWrongClocks(t *testing.T) {
 	const month = 30 * 24 * 3_600_000
-	r := newRig(t, testfed.New(1, 3, testfed.TwoOperators))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
 	bob := r.fed.Operator("a", r.now+month)
-	bob.Key = testfed.Key("a-bob")
+	bob.Key = fsmtest.Key("a-bob")
 	r.now += month
 	r.want(pci.Success, bob.Register("a", r.fed.Agent("alice", r.now)))
 	r.now -= month - 60_000
 	bob.NowMillis = r.now
 	remove := map[string]any{"region": "a", "op": fsm.VoterRemove, "node": federation.Key(r.fed.Nodes["a"][2].Public()).String()}
-	r.want(pci.Success, bob.Sign(fsm.ActionRegionVoter, cosigned(t, r.fed.Document, fsm.ActionRegionVoter, remove, r.now, testfed.Key("a-eve")), ""))
+	r.want(pci.Success, bob.Sign(fsm.ActionRegionVoter, cosigned(t, r.fed.Document, fsm.ActionRegionVoter, remove, r.now, fsmtest.Key("a-eve")), ""))
 	r.checked()
 }

@@ -14,21 +14,21 @@ import (
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // withConstitution gives a federation of one region a constitution.
-func withConstitution(yaml string) *testfed.Federation {
-	return testfed.New(1, 3, func(d *federation.Document) { d.Constitution = testfed.Constitution(yaml) })
+func withConstitution(yaml string) *fsmtest.Federation {
+	return fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution = fsmtest.Constitution(yaml) })
 }
 
 // walk opens a session and takes it through states.
-func (r *rig) walk(a *testfed.Sender, id string, states ...string) fsm.Receipt {
+func (r *rig) walk(a *fsmtest.Sender, id string, states ...string) fsm.Receipt {
 	r.t.Helper()
 	rec := r.want(pci.Success, a.Sign("session.open", open(id), ""))
 	for _, s := range states {
@@ -144,7 +144,7 @@ func TestCompositeOfTheConstitution(t *testing.T) {
 
 // TestNTUOfASession compares the receipts with a separate NTU unit.
 func TestNTUOfASession(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	own, err := ntu.New(ntu.Config{})
 	if err != nil {
@@ -193,7 +193,7 @@ func TestNTUOfASession(t *testing.T) {
 
 // TestBudgetIsAllocatedChargedAndInherited follows one budget through a session.
 func TestBudgetIsAllocatedChargedAndInherited(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	use := func(tokens, millis int) []any {
 		return []any{"use", map[string]any{"tokens": tokens, "time_ms": millis}}
@@ -295,7 +295,7 @@ func TestDecisionsStandInTheLedger(t *testing.T) {
 
 // TestStateVersionsThatAreNotKnown checks that the error names the unknown version.
 func TestStateVersionsThatAreNotKnown(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	entries, err := r.view().Ledger().Entries(0, 1, 1<<20)
 	if err != nil {
 		t.Fatal(err)
@@ -314,7 +314,7 @@ func TestStateVersionsThatAreNotKnown(t *testing.T) {
 
 // TestEntryVersionsThatAreNotKnown checks that the error names the unknown version, and that the call changes nothing.
 func TestEntryVersionsThatAreNotKnown(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	r.registered("alice")
 	entries, err := r.view().Ledger().Entries(0, 2, 1<<20)
 	if err != nil {
@@ -340,7 +340,7 @@ func (l *layerLog) Enter(x fsm.Layer) { l.seen = append(l.seen, "+"+x.String()) 
 func (l *layerLog) Leave(x fsm.Layer) { l.seen = append(l.seen, "-"+x.String()) }
 
 func TestObserverIsToldOfEveryLayer(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Market))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 	a := r.registered("alice")
 	r.trades("alice", "acme", 8)
 	head := r.walk(a, "s").Head

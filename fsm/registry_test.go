@@ -10,22 +10,22 @@ import (
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // operator signs with a nonce for each call, whatever the rig did before.
 type operator struct {
-	*testfed.Sender
+	*fsmtest.Sender
 	r *rig
 }
 
 func (r *rig) operator() operator { return operator{r.fed.Operator("a", r.now), r} }
 
-func hexKey(label string) string { return fmt.Sprintf("%x", testfed.Key(label).Public()) }
+func hexKey(label string) string { return fmt.Sprintf("%x", fsmtest.Key(label).Public()) }
 
 func register(id, key, owner string) map[string]any {
 	return map[string]any{"region": "a", "agent_id": id, "agent_type": "PAT", "public_key": key, "owner": owner}
@@ -44,7 +44,7 @@ func wantReason(t *testing.T, rec fsm.Receipt, reason string) {
 }
 
 func TestAgentRegistry(t *testing.T) {
-	r := newRig(t, testfed.New(2, 3))
+	r := newRig(t, fsmtest.New(2, 3))
 	op := r.operator()
 	op.do(pci.Success, "agent.register", register("x", hexKey("agent-x"), "acme"))
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("x", hexKey("other"), "acme")), "agent-exists")
@@ -69,7 +69,7 @@ func TestAgentRegistry(t *testing.T) {
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("x", hexKey("new"), "evil corp")), "owner-differs")
 	wantReason(t, op.do(pci.RejectInvariantFailed, "agent.register", register("x", hexKey("agent-x"), "acme")), "key-taken")
 	op.do(pci.Success, "agent.register", register("x", hexKey("agent-x2"), "acme"))
-	x.Key = testfed.Key("agent-x2")
+	x.Key = fsmtest.Key("agent-x2")
 	r.want(pci.Success, x.Sign("session.transition", to("s", "active"), head)) // the id goes on under its new key
 	v := r.view()
 	if a, err := v.AgentByKey(x.Key.Public()); err != nil || a.ID != "x" || a.RevokedMillis != 0 {
@@ -81,7 +81,7 @@ func TestAgentRegistry(t *testing.T) {
 }
 
 func TestOpenRegistration(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Open))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open))
 	x := r.fed.Agent("x", r.now)
 	r.want(pci.RejectIhsanBelowMin, x.Sign("session.open", open("s"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	if agents, err := r.view().Agents("", 10); err != nil || len(agents) != 0 {
@@ -92,7 +92,7 @@ func TestOpenRegistration(t *testing.T) {
 		t.Fatalf("registered: %v (%v)", agents, err)
 	}
 	thief := r.fed.Agent("x", r.now)
-	thief.Key = testfed.Key("thief")
+	thief.Key = fsmtest.Key("thief")
 	if rec := r.want(pci.RejectRoleViolation, thief.Sign("session.open", open("t"), "")); rec.HasEntry {
 		t.Error("another key took over an agent's id")
 	}
@@ -116,7 +116,7 @@ func voter(op, node string, more ...string) map[string]any {
 }
 
 func TestVoters(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	op := r.operator()
 	names := func() (list []string) {
 		vs, err := r.view().Voters()
@@ -152,7 +152,7 @@ func TestVoters(t *testing.T) {
 }
 
 func FuzzParseEntry(f *testing.F) {
-	fed := testfed.New(1, 1)
+	fed := fsmtest.New(1, 1)
 	e := fsm.Entry{Kind: fsm.EntryGenesis, Region: "a", Outcome: fsm.Outcome{Document: 1, DocumentDigest: strings.Repeat("0", 64), StateVersion: 1}}
 	f.Add(e.AppendCanonical(nil))
 	e = fsm.Entry{Kind: fsm.EntryVersion, Region: "a", Index: 6, TimeMillis: start, Outcome: fsm.Outcome{Program: "1.0.0 \"é\"", StateVersion: 5}}
@@ -205,7 +205,7 @@ func FuzzParseEntry(f *testing.F) {
 
 // FuzzApply gives the machine any command. The machine must apply it or stop with ErrStop, and its state must stay valid.
 func FuzzApply(f *testing.F) {
-	fed := testfed.New(1, 1, testfed.Open)
+	fed := fsmtest.New(1, 1, fsmtest.Open)
 	f.Add(fsm.EncodeSeal())
 	f.Add(fsm.EncodeProofs(start, [][]byte{fed.Agent("x", start).Sign("session.open", open("s"), "").Canonical()}))
 	f.Add(fsm.EncodeProofs(start, [][]byte{
@@ -214,7 +214,7 @@ func FuzzApply(f *testing.F) {
 	}))
 	f.Add(fsm.EncodeGenesis(start, fed.Document.Canonical()))
 	f.Add(fsm.EncodeRaise(start, fsm.NewestStateVersion+1, "1.0.0"))
-	next := fed.Next(testfed.Stricter)
+	next := fed.Next(fsmtest.Stricter)
 	f.Add(fsm.EncodeAdopt(start, fed.Operator("a", start).Sign(fsm.ActionFederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))
 	f.Add(fsm.EncodeDocumentStep(start, &fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1}, nil))
 	f.Fuzz(func(t *testing.T, data []byte) {

@@ -14,12 +14,12 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/prefixtree"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func quiet(string, int64, int64) {}
@@ -28,7 +28,7 @@ func quiet(string, int64, int64) {}
 // and proofs that every gate refuses.
 type workload struct {
 	r      *rig
-	agents []*testfed.Sender
+	agents []*fsmtest.Sender
 	heads  map[string][]string // tips that some step made, stale ones among them
 	states map[string]string   // of heads
 	codes  map[pci.Code]int
@@ -84,8 +84,10 @@ func (w *workload) draw(t *rapid.T) *pci.Envelope {
 		ancestor := rapid.SampledFrom(w.heads[id]).Draw(t, "ancestor")
 		return a.Sign("session.rollback", map[string]any{"session": id, "ancestor": ancestor, "reason": "undo"}, head, change)
 	case 4:
-		return w.r.fed.Operator("a", w.r.now).Sign("region.voter", map[string]any{"region": "a", "op": "add", "name": "n",
-			"node": fmt.Sprintf("%x", testfed.Key(id).Public())}, "", func(d *pci.Draft) { d.Nonce = testfed.Key(fmt.Sprint("v", w.r.index)).Seed() })
+		return w.r.fed.Operator("a", w.r.now).Sign("region.voter", map[string]any{
+			"region": "a", "op": "add", "name": "n",
+			"node": fmt.Sprintf("%x", fsmtest.Key(id).Public()),
+		}, "", func(d *pci.Draft) { d.Nonce = fsmtest.Key(fmt.Sprint("v", w.r.index)).Seed() })
 	default:
 		return a.Sign("session.transition", w.transition(t, id, head), head, change)
 	}
@@ -159,7 +161,7 @@ func (w *workload) mend() {
 // TestStateIsAFunctionOfTheEntries drives the machine with Raft commands and then
 // derives everything again from the ledger alone.
 func TestStateIsAFunctionOfTheEntries(t *testing.T) {
-	fed := testfed.New(1, 3, func(d *federation.Document) {
+	fed := fsmtest.New(1, 3, func(d *federation.Document) {
 		d.Constitution.Thresholds.MeasuredAfter = 5
 		d.Constitution.Breaker.After, d.Constitution.Breaker.MuteAfter, d.Constitution.Breaker.ThrottleBelow = 4, 2, 0.3
 		d.Constitution.Breaker.MuteBelow, d.Constitution.Breaker.RestoreAbove = 0.3, 0.35
@@ -197,9 +199,11 @@ func TestStateIsAFunctionOfTheEntries(t *testing.T) {
 			rt.Fatalf("state %x after a restart, %x before: %v", root2, root, err)
 		}
 	})
-	for _, c := range []pci.Code{pci.Success, pci.RejectNonceReplay, pci.RejectIhsanBelowMin, pci.RejectPolicyMismatch,
+	for _, c := range []pci.Code{
+		pci.Success, pci.RejectNonceReplay, pci.RejectIhsanBelowMin, pci.RejectPolicyMismatch,
 		pci.RejectStateMismatch, pci.RejectInvariantFailed, pci.RejectRoleViolation, pci.RejectFateViolation, pci.RejectBudgetExceeded,
-		pci.RejectSNRBelowMin, pci.RejectRateLimited} {
+		pci.RejectSNRBelowMin, pci.RejectRateLimited,
+	} {
 		if total[c] == 0 {
 			t.Errorf("the workload never met %v", c)
 		}
@@ -278,7 +282,7 @@ func (r *rig) countDecisions(into map[string]int) {
 // TestEntriesDoNotDependOnBatches applies the same proofs one a command and all in
 // one command, and gets the same ledger.
 func TestEntriesDoNotDependOnBatches(t *testing.T) {
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	one, all := newRig(t, fed), newRig(t, fed)
 	var envs []*pci.Envelope
 	a, b := one.registered("alice"), all.registered("alice")
@@ -301,7 +305,7 @@ func TestEntriesDoNotDependOnBatches(t *testing.T) {
 func TestCorruptionIsFound(t *testing.T) {
 	ctx := context.Background()
 	build := func(t *testing.T) *rig {
-		r := newRig(t, testfed.New(1, 3, testfed.Market))
+		r := newRig(t, fsmtest.New(1, 3, fsmtest.Market))
 		a := r.registered("alice")
 		h := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 		r.trades("alice", "acme", 4)
@@ -311,8 +315,10 @@ func TestCorruptionIsFound(t *testing.T) {
 		r.want(pci.Success, a.Sign("session.transition", to("s", "active"), h))
 		return r
 	}
-	for _, prefix := range []string{"Shead", "Sagent/", "Skey/", "Sconduct/", "Svoters", "N", "U", "X", "R", "E", "H", "T", "Z", "K",
-		"Smarket/head", "Smarket/holder/", "Smarket/licence/"} {
+	for _, prefix := range []string{
+		"Shead", "Sagent/", "Skey/", "Sconduct/", "Svoters", "N", "U", "X", "R", "E", "H", "T", "Z", "K",
+		"Smarket/head", "Smarket/holder/", "Smarket/licence/",
+	} {
 		for _, del := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s deleted %v", prefix, del), func(t *testing.T) {
 				r := build(t)
@@ -335,7 +341,7 @@ func TestCorruptionIsFound(t *testing.T) {
 }
 
 func TestForgedEntriesAreRefused(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	r.want(pci.RejectIhsanBelowMin, a.Sign("session.open", open("s"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	var entries [][]byte
@@ -387,7 +393,7 @@ func TestUnknownVersionsStopTheReplica(t *testing.T) {
 		"garbage":         {1, 0xff, 0x00},
 		"kind":            {1, 0x84, 0x18, 0x63, 0x00, 0xf6, 0xf6},
 	} {
-		r := newRig(t, testfed.New(1, 3))
+		r := newRig(t, fsmtest.New(1, 3))
 		size := r.size()
 		_, err := r.m.Apply([]fsm.Command{{Index: 99, Term: 1, Data: data}})
 		if !errors.Is(err, fsm.ErrStop) {

@@ -9,14 +9,14 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func TestStateProofOfATip(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	if _, err := r.m.ProveSealed("s"); !errors.Is(err, fsm.ErrNoSeal) {
 		t.Fatalf("before a seal: %v", err)
 	}
@@ -79,7 +79,7 @@ func (s *countedSnapshot) Close() error {
 }
 
 // step advances session s and seals. It returns the seal and the sealed head.
-func (r *rig) step(a *testfed.Sender, head string, state string) (*fsm.Seal, string) {
+func (r *rig) step(a *fsmtest.Sender, head string, state string) (*fsm.Seal, string) {
 	r.t.Helper()
 	head = r.want(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
 	return r.apply(fsm.EncodeSeal()).Seal, head
@@ -98,7 +98,7 @@ func (r *rig) wantTip(seal *fsm.Seal, head string) {
 }
 
 func TestCertifiedStateIsProvable(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	var seals []*fsm.Seal
@@ -124,7 +124,7 @@ func TestCertifiedStateIsProvable(t *testing.T) {
 
 // TestCertifiedStateAfterARestart: the certified state is available if nothing has changed since its seal.
 func TestCertifiedStateAfterARestart(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	opened := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	seal, head := r.step(a, opened, "active")
@@ -166,7 +166,7 @@ func (r *rig) sealedHead(s *fsm.Seal) string {
 
 // TestSealedStatesAreBounded: a replica that receives no certificate keeps no more sealed states than any other.
 func TestSealedStatesAreBounded(t *testing.T) {
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	r := newRig(t, fed)
 	a := r.registered("alice")
 	counted := &snapshotStore{Store: store.NewMemory()}
@@ -221,7 +221,7 @@ func TestSealedStatesAreBounded(t *testing.T) {
 
 // TestProofsWhileSealing: readers make proofs while the state is sealed and certified. Close waits for them.
 func TestProofsWhileSealing(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	seal, head := r.step(a, head, "active")
@@ -282,7 +282,7 @@ func (r *rig) entry(index int64) (*fsm.Entry, error) {
 }
 
 func TestFinality(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	rec := r.want(pci.Success, a.Sign("session.open", open("s"), ""))
 	refused := r.want(pci.RejectTimestampStale, a.Sign("session.open", open("t"), "", func(d *pci.Draft) { d.Timestamp = d.Timestamp.Add(-121_000_000_000) }))
@@ -313,7 +313,7 @@ func TestFinality(t *testing.T) {
 
 // TestCertifiedStateWhenASealFollowsAtOnce: a lagging voter applies a certificate and the next seal in one call.
 func TestCertifiedStateWhenASealFollowsAtOnce(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	seal, head := r.step(a, head, "active")
@@ -348,7 +348,7 @@ func (f *failingSnapshots) Snapshot() (store.Snapshot, error) {
 
 // TestAFailedCheckLetsGoOfTheStore: otherwise, the store could not be closed or opened again until the process ends.
 func TestAFailedCheckLetsGoOfTheStore(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	r.sealed()
 	if err := r.m.Close(); err != nil {
 		t.Fatal(err)

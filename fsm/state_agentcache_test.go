@@ -4,15 +4,15 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestWhatIsKeptOfSendersShowsNowhere compares a machine that caches agents with one that is reopened before each call. Both get the same
 // proofs, one for each call and all in one call. There are more agents than the cache holds, and one is revoked and registered again
 // between its own proofs.
 func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
-	fed := testfed.New(1, 3, testfed.Open)
+	fed := fsmtest.New(1, 3, fsmtest.Open)
 	kept, anew := newRig(t, fed), newRig(t, fed)
 	codes := map[pci.Code]int{}
 	submit := func(envs ...*pci.Envelope) {
@@ -29,7 +29,7 @@ func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
 
 	operator, changing := fed.Operator("a", start), fed.Agent("changing", start)
 	opens := 0
-	opened := func(a *testfed.Sender) *pci.Envelope {
+	opened := func(a *fsmtest.Sender) *pci.Envelope {
 		opens++
 		return a.Sign("session.open", open(fmt.Sprintf("s%d", opens)), "")
 	}
@@ -40,9 +40,11 @@ func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
 		for i := range newcomers {
 			batch = append(batch, opened(fed.Agent(fmt.Sprintf("n%d-%d", round, i), start)))
 		}
-		changing.Key = testfed.Key(fmt.Sprintf("changing-%d", round))
-		register := map[string]any{"region": "a", "agent_id": changing.AgentID, "agent_type": "PAT", "owner": "changing",
-			"public_key": fmt.Sprintf("%x", changing.Key.Public())}
+		changing.Key = fsmtest.Key(fmt.Sprintf("changing-%d", round))
+		register := map[string]any{
+			"region": "a", "agent_id": changing.AgentID, "agent_type": "PAT", "owner": "changing",
+			"public_key": fmt.Sprintf("%x", changing.Key.Public()),
+		}
 		submit(append(batch, operator.Sign("agent.register", register, ""), opened(changing), opened(fed.Agent("n0-0", start+int64(round))))...)
 		submit(opened(changing))
 	}

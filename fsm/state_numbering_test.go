@@ -9,20 +9,20 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // numberer sends the numbered records of one agent, each in a session of its own.
 type numberer struct {
 	*rig
-	agent    *testfed.Sender
+	agent    *fsmtest.Sender
 	sessions int
 }
 
 func newNumberer(t *testing.T) *numberer {
-	r := newRig(t, testfed.New(1, 3, testfed.Lenient))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Lenient))
 	return &numberer{rig: r, agent: r.registered("alice")}
 }
 

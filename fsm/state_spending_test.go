@@ -9,13 +9,13 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // spend opens a session and reports an amount in it.
-func (r *rig) spend(code pci.Code, a *testfed.Sender, session string, tokens, cost int64, more ...any) {
+func (r *rig) spend(code pci.Code, a *fsmtest.Sender, session string, tokens, cost int64, more ...any) {
 	r.t.Helper()
 	a.NowMillis = r.now
 	head := r.want(pci.Success, a.Sign("session.open", open(session), "")).Head
@@ -31,7 +31,7 @@ func (r *rig) wantToday(owner string, tokens, cost int64) {
 }
 
 func TestSpendingAddsUp(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, func(d *federation.Document) { d.Constitution.Spending.Day.Tokens = 5333 }))
+	r := newRig(t, fsmtest.New(1, 3, func(d *federation.Document) { d.Constitution.Spending.Day.Tokens = 5333 }))
 	alice, bob := r.registered("alice"), r.registered("bob")
 	for turn := range 10 { // far beyond the limit, which only gateways enforce
 		r.spend(pci.Success, alice, fmt.Sprint("talk.", turn), 5000, 7)
@@ -55,7 +55,7 @@ func TestSpendingAddsUp(t *testing.T) {
 }
 
 func TestSpendingHasLimitedSize(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	for i, bad := range [][2]int64{{-1, 0}, {0, -1}, {budget.AmountMax + 1, 0}, {0, budget.AmountMax + 1}} {
 		r.spend(pci.RejectSchema, a, fmt.Sprint("bad", i), bad[0], bad[1])
@@ -81,7 +81,7 @@ func TestSpendingHasLimitedSize(t *testing.T) {
 }
 
 func TestNewKeysBringNoNewSum(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, testfed.Open))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open))
 	r.spend(pci.Success, r.registered("alice"), "own", 1, 1)
 	for _, id := range []string{"acme", "second"} { // the first has the name of alice's owner
 		r.spend(pci.Success, r.fed.Agent(id, r.now), id, 10, 20)
@@ -93,7 +93,7 @@ func TestNewKeysBringNoNewSum(t *testing.T) {
 // TestWrongSumIsFound changes a sum in the store of a region, which then goes on and seals.
 func TestWrongSumIsFound(t *testing.T) {
 	for _, lies := range []bool{false, true} {
-		r := newRig(t, testfed.New(1, 3))
+		r := newRig(t, fsmtest.New(1, 3))
 		a := r.registered("alice")
 		r.spend(pci.Success, a, "first", 0x1234, 0)
 		if lies {

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func fidelityOf(rule string) func(*federation.Document) {
@@ -28,7 +28,7 @@ func digestOf(t *testing.T, text string) detached.Digest {
 
 // TestDigestsCountAsTheirTexts: a session gets the same scores and budget with digests as with the texts themselves.
 func TestDigestsCountAsTheirTexts(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, fidelityOf(constitution.FidelityOfEffects)))
+	r := newRig(t, fsmtest.New(1, 3, fidelityOf(constitution.FidelityOfEffects)))
 	a := r.registered("alice")
 	const input, about, reason = "list the files of the project, and what is in them", "tells what there is", "somebody asked"
 	computing := func(id string, input, about, reason any) fsm.Receipt {
@@ -53,7 +53,7 @@ func TestDigestsCountAsTheirTexts(t *testing.T) {
 }
 
 func TestWordsNeedAPlainIntent(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3, fidelityOf(constitution.FidelityOfWords)))
+	r := newRig(t, fsmtest.New(1, 3, fidelityOf(constitution.FidelityOfWords)))
 	a := r.registered("alice")
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	step := to("s", "active", "intent", digestOf(t, "advance session").Members())
@@ -70,7 +70,7 @@ func TestWordsNeedAPlainIntent(t *testing.T) {
 }
 
 func TestDigestsOfAnotherForm(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	short := digestOf(t, "x").Members()
@@ -82,7 +82,7 @@ func TestDigestsOfAnotherForm(t *testing.T) {
 }
 
 func TestErasures(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a, op := r.registered("alice"), r.operator()
 	sum := strings.Repeat("ab", 32)
 	r.want(pci.RejectRoleViolation, a.Sign("text.erase", map[string]any{"region": "a", "session": "s"}, ""))

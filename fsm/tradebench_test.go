@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // BenchmarkEpoch settles one hour of a market with many holders, on disk. ms/epoch is the time of the proof that triggers the epoch, with
@@ -23,7 +23,7 @@ func BenchmarkEpoch(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			m := &marketBench{b: b, fed: testfed.New(1, 1, testfed.Market, testfed.Lenient), st: st, now: start}
+			m := &marketBench{b: b, fed: fsmtest.New(1, 1, fsmtest.Market, fsmtest.Lenient), st: st, now: start}
 			b.Cleanup(func() { _ = st.Close() })
 			m.bootstrap(holders)
 			var epochs, opening, steps time.Duration
@@ -64,12 +64,12 @@ const benchBatch = 128
 // marketBench is a machine in which each agent has its own owner. It measures the time of commands.
 type marketBench struct {
 	b      *testing.B
-	fed    *testfed.Federation
+	fed    *fsmtest.Federation
 	st     store.Store
 	m      *fsm.Machine
 	index  uint64
 	now    int64
-	agents []*testfed.Sender
+	agents []*fsmtest.Sender
 }
 
 func (m *marketBench) open() {

@@ -6,15 +6,15 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestManyChangesAtOnce: a seal updates the tree differently if it covers many changes. The result must equal that of many small seals,
 // and that computed from the state.
 func TestManyChangesAtOnce(t *testing.T) {
 	const agents = 2120 // each has two records, and a command registers 512
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	rare, often := newRig(t, fed), newRig(t, fed)
 	root := func(r *rig) [32]byte {
 		s, err := r.m.StateRoot()
@@ -47,7 +47,7 @@ func TestManyChangesAtOnce(t *testing.T) {
 		}
 	}
 	operator := fed.Operator("a", rare.now)
-	var known []*testfed.Sender
+	var known []*fsmtest.Sender
 	var register, opened []*pci.Envelope
 	for i := range agents {
 		known = append(known, fed.Agent(fmt.Sprintf("agent-%d", i), rare.now))
@@ -73,7 +73,7 @@ func canonical(envs []*pci.Envelope) [][]byte {
 // TestSealsWithinACall: the grouping of commands into calls changes neither seals nor state. After a seal, no change is pending.
 func TestSealsWithinACall(t *testing.T) {
 	for _, proofs := range []int{20, 500} { // fewer and more than may wait
-		fed := testfed.New(1, 3, testfed.Open)
+		fed := fsmtest.New(1, 3, fsmtest.Open)
 		together, apart := newRig(t, fed), newRig(t, fed)
 		agent, opened := fed.Agent("alice", start), 0
 		command := func() []byte {

@@ -8,14 +8,14 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // A new proof is recognized without a read from the store, also after a start. A repeated one is looked up.
 func TestNewProofsAreNotLookedUp(t *testing.T) {
-	r, counting := newCountingRig(t, testfed.New(1, 3, testfed.Open))
+	r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.Open))
 	a := r.fed.Agent("x", r.now)
 	first := a.Sign("session.open", open("first"), "")
 	r.want(pci.Success, first)
@@ -47,7 +47,7 @@ func TestRetryAcrossNarrowerWindows(t *testing.T) {
 			d.Constitution.Thresholds.TimestampWindowMillis, d.Constitution.Thresholds.NonceWindowMillis = timestamp, nonce
 		}
 	}
-	r := newRig(t, testfed.New(1, 3, testfed.Open, windows(60*minute, 121*minute)))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open, windows(60*minute, 121*minute)))
 	a := r.fed.Agent("x", r.now+55*minute)
 	ahead := a.Sign("session.open", open("ahead"), "")
 	first := r.want(pci.Success, ahead)
@@ -67,7 +67,7 @@ func TestRetryAcrossNarrowerWindows(t *testing.T) {
 // Repeating recorded proofs, old or new, must not cost the region more than new proofs do.
 func TestRepeatedProofsAreCheap(t *testing.T) {
 	st := &metered{Store: store.NewMemory()}
-	r := &rig{t: t, fed: testfed.New(1, 3, testfed.Open, testfed.Unlimited), st: st, now: start}
+	r := &rig{t: t, fed: fsmtest.New(1, 3, fsmtest.Open, fsmtest.Unlimited), st: st, now: start}
 	r.open()
 	r.apply(fsm.EncodeGenesis(r.now, r.fed.Document.Canonical()))
 	a := r.fed.Agent("x", r.now)
@@ -78,7 +78,7 @@ func TestRepeatedProofsAreCheap(t *testing.T) {
 	for some := range slices.Chunk(proofs, 100) {
 		r.submit(some...)
 	}
-	r.adopt(r.fed.Next(testfed.Stricter)) // another constitution does not make new proofs searched for
+	r.adopt(r.fed.Next(fsmtest.Stricter)) // another constitution does not make new proofs searched for
 	for _, c := range []struct {
 		name string
 		at   int

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // nextVersions are the rules of a program that knows one more version. That version forbids branches.
@@ -33,7 +33,7 @@ func (r *rig) restart(rules []fsm.StateVersion) {
 }
 
 // branched makes a session with one branch, which the current version allows.
-func (r *rig) branched(a *testfed.Sender, session string) (branch *pci.Envelope) {
+func (r *rig) branched(a *fsmtest.Sender, session string) (branch *pci.Envelope) {
 	r.t.Helper()
 	head := r.want(pci.Success, a.Sign("session.open", open(session), "")).Head
 	return a.Sign("session.branch", map[string]any{"session": session, "name": "b"}, head)
@@ -49,7 +49,7 @@ func (r *rig) raised(to int64) {
 
 func TestStateVersionIsRaised(t *testing.T) {
 	const next = fsm.NewestStateVersion + 1
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	r.restart(nextVersions())
 	a := r.registered("alice")
 	r.want(pci.Success, r.branched(a, "before"))
@@ -88,7 +88,7 @@ func TestStateVersionIsRaised(t *testing.T) {
 // TestAProgramThatIsTooOldStopsBeforeTheRaise: a newer program then continues from there.
 func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
 	const next = fsm.NewestStateVersion + 1
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	size := r.size()
 	raise := fsm.Command{Index: r.index + 2, Term: 1, Data: fsm.EncodeRaise(r.now, next, "9.1.0")}
@@ -141,7 +141,7 @@ func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
 
 // TestBootstrapNamesItsVersion: replicas of different releases create the same first entry.
 func TestBootstrapNamesItsVersion(t *testing.T) {
-	r := newRig(t, testfed.New(1, 3))
+	r := newRig(t, fsmtest.New(1, 3))
 	newer, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", StateVersions: nextVersions()})
 	if err != nil {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ import (
 
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/rpcwire"
+	"github.com/bizra/bizra/sim/rpcwire"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 

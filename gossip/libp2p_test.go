@@ -11,9 +11,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
@@ -23,7 +23,7 @@ import (
 func TestOverRealHosts(t *testing.T) {
 	for _, listen := range []string{"/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/udp/0/quic-v1"} {
 		t.Run(strings.Split(listen, "/")[3], func(t *testing.T) {
-			fed := testfed.New(2, 3)
+			fed := fsmtest.New(2, 3)
 			var hosts []host.Host
 			var routers []*Router
 			var got [6]atomic.Int32

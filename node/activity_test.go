@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/otlp"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // traced sends each request as a part of one trace.
@@ -48,9 +48,11 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 		got <- string(text)
 	}))
 	defer receiver.Close()
-	dir := testfed.New(1, 1, testfed.DefaultRules, testfed.Open).Home(t, "a", 0)
-	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", Activity: filepath.Join(dir, home.FileActivity), Logs: otlp.Receiver{URL: receiver.URL},
-		Traces: otlp.Receiver{URL: receiver.URL}, Version: "test"})
+	dir := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).Home(t, "a", 0)
+	n, err := Start(t.Context(), Config{
+		Home: dir, HTTP: "127.0.0.1:0", Activity: filepath.Join(dir, home.FileActivity), Logs: otlp.Receiver{URL: receiver.URL},
+		Traces: otlp.Receiver{URL: receiver.URL}, Version: "test",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,8 +71,10 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := r.Do(t.Context(), client.Action{Operation: "use_bash", Type: "execute", Description: "A call of a test.", Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}},
-		Input: map[string]any{"command": "go test"}},
+	if _, err := r.Do(t.Context(), client.Action{
+		Operation: "use_bash", Type: "execute", Description: "A call of a test.", Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}},
+		Input: map[string]any{"command": "go test"},
+	},
 		func(context.Context) error { return nil }); err != nil {
 		t.Fatal(err)
 	}

@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testagent"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestRegionKeysInAnAgent: an SSH agent holds the region's keys. The region commits proofs even if the agent fails,
@@ -22,7 +22,7 @@ import (
 //
 //test:e2e
 func TestRegionKeysInAnAgent(t *testing.T) {
-	fed := testfed.New(1, 1, testfed.DefaultRules, testfed.Open)
+	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open)
 	dir := fed.Home(t, "a", 0)
 	for name, key := range map[string]string{home.FileLogKey: testagent.PublicLine(fed.LogKeys["a"]), home.FileCosignKey: testagent.PublicLine(fed.Cosign["a"])} {
 		if err := errors.Join(os.Remove(filepath.Join(dir, name)), os.WriteFile(filepath.Join(dir, name), []byte(key), 0o600)); err != nil {
@@ -54,7 +54,7 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	commit := func(session string) {
 		t.Helper()
 		began := time.Now()
-		if _, err := c.OpenSession(t.Context(), session, client.Sender{Key: testfed.Key("builder")}); err != nil {
+		if _, err := c.OpenSession(t.Context(), session, client.Sender{Key: fsmtest.Key("builder")}); err != nil {
 			t.Fatal(err)
 		}
 		if took := time.Since(began); check.TooSlow(took, 2*time.Second) {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/consensus/federation/attest/drive"
 	"github.com/bizra/bizra/consensus/federation/certcache"
@@ -23,6 +22,7 @@ import (
 	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/pci"
 )
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/consensus/read"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
@@ -14,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip/patterns"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"

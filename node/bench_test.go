@@ -9,9 +9,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // certificateBound is the largest median time on loopback from the first application of a seal to its certificate in the same region.
@@ -20,7 +20,7 @@ const certificateBound = 150 * time.Millisecond
 // BenchmarkLoopbackCertificate runs four regions of three voters in this process, with real disks and sockets.
 // Each operation is a proof in each region, with its seal and certificate.
 func BenchmarkLoopbackCertificate(b *testing.B) {
-	fed := testfed.New(4, 3, testfed.Open, testfed.Lenient)
+	fed := fsmtest.New(4, 3, fsmtest.Open, fsmtest.Lenient)
 	var mu sync.Mutex
 	sealed := map[string]time.Time{}
 	var took []time.Duration

@@ -15,7 +15,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/consensus/federation/witness"
 	"github.com/bizra/bizra/consensus/follow"
@@ -28,6 +27,7 @@ import (
 	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/internal/filelimit"
 	"github.com/bizra/bizra/internal/instrument"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"

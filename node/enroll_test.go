@@ -9,11 +9,11 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func TestOpenMembershipNeedsLoopback(t *testing.T) {
@@ -32,7 +32,7 @@ func TestOpenMembershipNeedsLoopback(t *testing.T) {
 		{Config{Listen: []string{here}, HTTP: ":8420"}, false},
 		{Config{Listen: []string{here}, HTTP: "192.0.2.1:8420"}, false},
 	} {
-		c.cfg.Home, c.cfg.OpenMembership = "home", testfed.Key("operator")
+		c.cfg.Home, c.cfg.OpenMembership = "home", fsmtest.Key("operator")
 		if err := c.cfg.validate(); (err == nil) != c.open {
 			t.Errorf("listen %v, announce %v, port map %t, HTTP %q: %v", c.cfg.Listen, c.cfg.Announce, c.cfg.PortMap, c.cfg.HTTP, err)
 		}
@@ -47,9 +47,11 @@ func TestARestartedNodeKnowsItsMembers(t *testing.T) {
 	dir, fed := newHome(t)
 	voter := startNode(t, dir)
 	awaitReady(t, voter)
-	token, digest, joined := testfed.Key("token"), fed.Document.Digest(), t.TempDir()
-	invite := fed.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionMemberInvite, map[string]any{"region": "a",
-		"token": fmt.Sprintf("%x", token.Public()), "digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(time.Hour).UnixMilli()}, "")
+	token, digest, joined := fsmtest.Key("token"), fed.Document.Digest(), t.TempDir()
+	invite := fed.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionMemberInvite, map[string]any{
+		"region": "a",
+		"token":  fmt.Sprintf("%x", token.Public()), "digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(time.Hour).UnixMilli(),
+	}, "")
 	check.Eventually(t, check.Patience, "the region takes the token", func() bool {
 		_, err := voter.Submit(t.Context(), [][]byte{invite.Canonical()})
 		return err == nil
@@ -74,14 +76,16 @@ func TestAMemberOfAnotherFederationIsTold(t *testing.T) {
 	voter := startNode(t, dir)
 	defer closeNode(t, voter)
 	awaitReady(t, voter)
-	old := testfed.New(1, 3).Document
+	old := fsmtest.New(1, 3).Document
 	for d, refused := range map[*federation.Document]bool{fed.Document: false, old: true} {
 		h, _, err := home.LockNew(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
-		inv, err := p2p.SignInvitation(p2p.Invitation{Federation: d.Name, Region: "a", Node: h.NodeKey.Public(),
-			ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, fed.Operators["a"])
+		inv, err := p2p.SignInvitation(p2p.Invitation{
+			Federation: d.Name, Region: "a", Node: h.NodeKey.Public(),
+			ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
+		}, fed.Operators["a"])
 		who := home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember, Enrolled: true}
 		if err := errors.Join(err, h.SaveMember(who, d, inv.Canonical()), h.Unlock()); err != nil {
 			t.Fatal(err)

@@ -13,15 +13,15 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestStatusShowsAPendingRegion: region a begins with version 2 of the document and cannot reach region b, so it cannot take over the locks.
 func TestStatusShowsAPendingRegion(t *testing.T) {
-	a := startNode(t, testfed.New(2, 1, testfed.Later(2)).Home(t, "a", 0))
+	a := startNode(t, fsmtest.New(2, 1, fsmtest.Later(2)).Home(t, "a", 0))
 	defer closeNode(t, a)
 	check.Eventually(t, check.Patience, "the status says that region b is pending", func() bool {
 		s, err := a.Status()
@@ -32,7 +32,7 @@ func TestStatusShowsAPendingRegion(t *testing.T) {
 // TestWhatANodeShowsOfItsFederation runs two regions of one voter each.
 func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	t.Parallel()
-	fed := testfed.New(2, 1, testfed.Open)
+	fed := fsmtest.New(2, 1, fsmtest.Open)
 	homeB := fed.Home(t, "b", 0)
 	a := startNode(t, fed.Home(t, "a", 0))
 	defer func() { closeNode(t, a) }()
@@ -103,7 +103,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 // TestEvidenceCanBeCheckedOffline: the file from the page Network convicts the region that signed it, and no region with other keys.
 func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 	t.Parallel()
-	fed := testfed.New(2, 1)
+	fed := fsmtest.New(2, 1)
 	a, err := Start(t.Context(), Config{Home: fed.Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
@@ -132,7 +132,7 @@ func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 	if region, _, err := bundle.CheckEvidence(file, fed.Document); region != "b" || err != nil {
 		t.Errorf("the evidence is against %q (%v), want b: %s", region, err, file)
 	}
-	other := testfed.New(2, 1, func(d *federation.Document) { d.Regions[1].LogKey = testfed.Key("other").Public() })
+	other := fsmtest.New(2, 1, func(d *federation.Document) { d.Regions[1].LogKey = fsmtest.Key("other").Public() })
 	if _, _, err := bundle.CheckEvidence(file, other.Document); !errors.Is(err, bundle.ErrNotValid) {
 		t.Errorf("with another key: %v, want that it is not valid", err)
 	}

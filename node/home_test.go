@@ -13,9 +13,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func TestPinAndBusyAddress(t *testing.T) {
@@ -61,7 +61,7 @@ func TestMetricsAreExported(t *testing.T) {
 	if len(names) < 30 {
 		t.Fatalf("only %d metrics are named", len(names))
 	}
-	n, err := Start(t.Context(), Config{Home: testfed.New(2, 1, testfed.Market).Home(t, "a", 0), HTTP: "127.0.0.1:0"})
+	n, err := Start(t.Context(), Config{Home: fsmtest.New(2, 1, fsmtest.Market).Home(t, "a", 0), HTTP: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,9 +21,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 var keepHome = flag.Bool("keep-home", false, "make the home of the present state version for testdata/homes anew")
@@ -79,7 +79,7 @@ func TestKeptHomes(t *testing.T) {
 type keeper struct {
 	t     *testing.T
 	n     *Node
-	agent *testfed.Sender
+	agent *fsmtest.Sender
 }
 
 func (k *keeper) sign(action string, data map[string]any, head string) *pci.Envelope {
@@ -108,9 +108,11 @@ func (k *keeper) submit(env *pci.Envelope) fsm.Receipt {
 // step makes a transition with everything that the gates need.
 func (k *keeper) step(session, to, head string) fsm.Receipt {
 	k.t.Helper()
-	data := map[string]any{"session": session, "to": to, "operation": "review_notes",
+	data := map[string]any{
+		"session": session, "to": to, "operation": "review_notes",
 		"operation_type": "tool", "intent": "review notes", "task": "lookup", "input": map[string]any{"text": "what was said"},
-		"meta": map[string]any{"description": "reads the notes of a meeting"}, "observation": 0.95}
+		"meta": map[string]any{"description": "reads the notes of a meeting"}, "observation": 0.95,
+	}
 	if to == "computing" {
 		data["effects"] = []any{map[string]any{"does": "read", "what": "files", "where": "project"}}
 	}
@@ -122,8 +124,10 @@ func (k *keeper) step(session, to, head string) fsm.Receipt {
 
 func startKept(t *testing.T, home string) *Node {
 	t.Helper()
-	n, err := Start(t.Context(), Config{Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"},
-		Raft: region.Config{SnapshotEntries: 60, TrailingEntries: 20, SealInterval: 100 * time.Millisecond}})
+	n, err := Start(t.Context(), Config{
+		Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"},
+		Raft: region.Config{SnapshotEntries: 60, TrailingEntries: 20, SealInterval: 100 * time.Millisecond},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,8 +142,10 @@ func makeKept(t *testing.T, archive string) {
 	k := &keeper{t: t, n: startKept(t, home), agent: fed.Operator("a", 0)}
 	facts := kept{AgentID: "agent-1", Session: "kept"}
 	agent := fed.Agent(facts.AgentID, 0)
-	k.submit(k.sign("agent.register", map[string]any{"region": "a", "agent_id": agent.AgentID, "agent_type": agent.AgentType,
-		"public_key": hex.EncodeToString(keyBytes(agent.Key)), "owner": "acme"}, ""))
+	k.submit(k.sign("agent.register", map[string]any{
+		"region": "a", "agent_id": agent.AgentID, "agent_type": agent.AgentType,
+		"public_key": hex.EncodeToString(keyBytes(agent.Key)), "owner": "acme",
+	}, ""))
 	k.agent = agent
 	open := func(id string) fsm.Receipt {
 		env := k.sign("session.open", map[string]any{"region": "a", "session": id}, "")
@@ -217,7 +223,7 @@ func openKept(t *testing.T, archive string) {
 	}
 
 	n := startKept(t, home)
-	k := &keeper{t: t, n: n, agent: &testfed.Sender{Key: key, AgentID: facts.AgentID, AgentType: pci.AgentPAT}}
+	k := &keeper{t: t, n: n, agent: &fsmtest.Sender{Key: key, AgentID: facts.AgentID, AgentType: pci.AgentPAT}}
 	k.agent.Follow(n.Document())
 	for i, p := range facts.Proofs {
 		outcomes, err := n.Submit(t.Context(), [][]byte{p})

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Two regions of one voter each copy each other. After a restart they continue, and they rebuild damaged copies.
@@ -21,7 +21,7 @@ import (
 //test:e2e
 func TestVotersMirrorTheOtherRegions(t *testing.T) {
 	t.Parallel()
-	fed := testfed.New(2, 1, testfed.Open)
+	fed := fsmtest.New(2, 1, fsmtest.Open)
 	homeA, homeB := fed.Home(t, "a", 0), fed.Home(t, "b", 0)
 	a := startNode(t, homeA)
 	defer func() { closeNode(t, a) }()

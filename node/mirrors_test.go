@@ -10,10 +10,10 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func startNode(t *testing.T, dir string, join ...string) *Node {
@@ -63,7 +63,7 @@ func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
 // and only a copy of the ledger shows them. Here the founders of b are gone, and a voter of a has lost its copy.
 func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 	t.Parallel()
-	fed := testfed.New(2, 3, testfed.Open)
+	fed := fsmtest.New(2, 3, fsmtest.Open)
 	var nodes []*Node
 	var homes, join []string
 	for _, region := range []string{"b", "a"} {

@@ -15,7 +15,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/federation/amend"
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/consensus/federation/attest/drive"
 	"github.com/bizra/bizra/consensus/federation/certcache"
@@ -35,6 +34,7 @@ import (
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/trace"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/discover"
 	"github.com/bizra/bizra/node/enroll"

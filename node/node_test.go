@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // newHome makes the home of the only founding voter of a federation.
-func newHome(t *testing.T) (string, *testfed.Federation) {
+func newHome(t *testing.T) (string, *fsmtest.Federation) {
 	t.Helper()
-	fed := testfed.New(1, 1)
+	fed := fsmtest.New(1, 1)
 	dir := fed.Home(t, "a", 0)
 	return dir, fed
 }

@@ -18,16 +18,16 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestReplayAcrossNewKeys: after a power failure, a voter replays entries from before its region got new keys. It must not sign the seals of
 // that time with the new keys.
 func TestReplayAcrossNewKeys(t *testing.T) {
-	fed := testfed.New(1, 1, testfed.Open, testfed.Unlimited)
+	fed := fsmtest.New(1, 1, fsmtest.Open, fsmtest.Unlimited)
 	dir := fed.Home(t, "a", 0)
 	start := func() *Node {
 		n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Raft: region.Config{SealInterval: 50 * time.Millisecond}})
@@ -75,7 +75,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	awaitReady(t, n)
 	work(n, 200)
 	next := fed.Document.Next()
-	log, cosign := testfed.Key("new-log"), testfed.Key("new-cosign")
+	log, cosign := fsmtest.Key("new-log"), fsmtest.Key("new-cosign")
 	next.SetKeys(&next.Regions[0], log.Public(), cosign.Public())
 	for name, k := range map[string]*pci.PrivateKey{home.FileLogKey: log, home.FileCosignKey: cosign} {
 		if err := k.Save(filepath.Join(dir, home.KeyFile(name, 2))); err != nil {
@@ -122,7 +122,7 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 // TestRecoveredRegionSignsNothing: the log of the survivor has a seal that the lost voters may not have had.
 // They may have signed another one. So the old keys must sign nothing more.
 func TestRecoveredRegionSignsNothing(t *testing.T) {
-	fed := testfed.New(2, 1, testfed.Open, testfed.Unlimited)
+	fed := fsmtest.New(2, 1, fsmtest.Open, fsmtest.Unlimited)
 	n, err := Start(t.Context(), Config{Home: fed.Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Raft: region.Config{SealInterval: 50 * time.Millisecond}})
 	if err != nil {
 		t.Fatal(err)
@@ -142,8 +142,10 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	proof := fed.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionRegionRecover, map[string]any{"region": "a", "survivor": fmt.Sprintf("%x", fed.Nodes["a"][0].Public()),
-		"entries": kept.Entries, "root": fmt.Sprintf("%x", kept.Root)}, "")
+	proof := fed.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionRegionRecover, map[string]any{
+		"region": "a", "survivor": fmt.Sprintf("%x", fed.Nodes["a"][0].Public()),
+		"entries": kept.Entries, "root": fmt.Sprintf("%x", kept.Root),
+	}, "")
 	if out, err := n.Submit(t.Context(), [][]byte{proof.Canonical()}); err != nil || out[0].Reject != nil || !out[0].Receipt.Accepted() {
 		t.Fatalf("recover: %+v %v", out, err)
 	}

@@ -4,9 +4,9 @@ import (
 	"math"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -14,7 +14,7 @@ import (
 //
 //test:e2e
 func TestScoresAreCountedOnce(t *testing.T) {
-	n, err := Start(t.Context(), Config{Home: testfed.New(1, 1, testfed.DefaultRules, testfed.Open).Home(t, "a", 0), HTTP: "127.0.0.1:0"})
+	n, err := Start(t.Context(), Config{Home: fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).Home(t, "a", 0), HTTP: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestScoresAreCountedOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	agent := workload.Agent{Client: c, Signer: client.Sender{Key: testfed.Key("builder")}, Known: known}
+	agent := workload.Agent{Client: c, Signer: client.Sender{Key: fsmtest.Key("builder")}, Known: known}
 	type series struct{ name, label string }
 	want := map[series][]float64{}
 	add := func(name, label string, v float64) { want[series{name, label}] = append(want[series{name, label}], v) }

@@ -10,16 +10,16 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestAClonedVoterIsNamedAndStops: the copy is as new as the original, so the check for old copies does not stop it.
 func TestAClonedVoterIsNamedAndStops(t *testing.T) {
 	t.Parallel()
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	observer := startNode(t, fed.Home(t, "a", 0))
 	defer closeNode(t, observer)
 	original := startNode(t, fed.Home(t, "a", 1), observer.Addresses()...)

@@ -16,19 +16,19 @@ import (
 
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestAnAddedVoterThatRestartsHearsItsRegion: a new voter restarts before Raft has sent it anything. The federation document has only the
 // founding voters. They may all be gone, or none of them may lead.
 func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
-	fed := testfed.New(1, 1)
+	fed := fsmtest.New(1, 1)
 	dir := fed.Home(t, "a", 0)
-	leader := p2p.PeerID(testfed.Key("a leader that is no founder").Public())
+	leader := p2p.PeerID(fsmtest.Key("a leader that is no founder").Public())
 	identity, err := json.Marshal(home.Identity{Version: 1, Name: "a-2", Region: "a", Role: home.RoleMember})
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	for _, step := range []func() error{
 		func() error { return os.Remove(filepath.Join(dir, home.FileBootstrap)) },
 		func() error { return os.Remove(filepath.Join(dir, home.FileNodeKey)) },
-		func() error { return testfed.Key("added").Save(filepath.Join(dir, home.FileNodeKey)) },
+		func() error { return fsmtest.Key("added").Save(filepath.Join(dir, home.FileNodeKey)) },
 		func() error { return os.WriteFile(filepath.Join(dir, home.FileNode), identity, 0o600) },
 		func() error {
 			return os.WriteFile(filepath.Join(dir, "added"), []byte(`{"senders":["`+leader.String()+`"]}`), 0o600)
@@ -83,7 +83,7 @@ func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 // TestANodeIsReadyWhenItIsUpToDate starts a voter and a member that are far behind. Rolling restarts and autoscalers depend on this.
 func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 	t.Parallel()
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	var nodes []*Node
 	for i := range 3 {
 		var join []string
@@ -105,7 +105,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 			id := fmt.Sprintf("agent-%d-%d", i, j)
 			proofs = append(proofs, operator.Sign("agent.register", map[string]any{
 				"region": "a", "agent_id": id, "agent_type": "PAT", "owner": "x",
-				"public_key": federation.Key(testfed.Key(id).Public()).String(),
+				"public_key": federation.Key(fsmtest.Key(id).Public()).String(),
 			}, "").Canonical())
 		}
 		if !check.Within(check.Patience, func() bool { // an election may be under way
@@ -136,9 +136,9 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 }
 
 // memberHome returns the home of a new member of region a.
-func memberHome(t *testing.T, fed *testfed.Federation) string {
+func memberHome(t *testing.T, fed *fsmtest.Federation) string {
 	t.Helper()
-	dir, key := t.TempDir(), testfed.Key("member")
+	dir, key := t.TempDir(), fsmtest.Key("member")
 	inv, err1 := p2p.SignInvitation(p2p.Invitation{
 		Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
 		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
@@ -157,7 +157,7 @@ func memberHome(t *testing.T, fed *testfed.Federation) string {
 // TestAVoterThatWasRemovedSaysSo: the region no longer sends anything to a removed voter, although the network works.
 func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 	t.Parallel()
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	var homes []string
 	var nodes []*Node
 	for i := range 3 {
@@ -190,7 +190,7 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 	if !check.Within(check.Patience, func() bool { return len(nodes[0].region.Load().Configuration().Servers) == 2 }) {
 		t.Fatal("it is still in Raft's configuration")
 	}
-	submit("agent.register", map[string]any{"region": "a", "agent_id": "x", "agent_type": "PAT", "public_key": federation.Key(testfed.Key("x").Public()).String(), "owner": "x"})
+	submit("agent.register", map[string]any{"region": "a", "agent_id": "x", "agent_type": "PAT", "public_key": federation.Key(fsmtest.Key("x").Public()).String(), "owner": "x"})
 	if !check.Within(check.Patience, func() bool { return strings.Contains(gone.NotReady(), "removed") }) {
 		t.Errorf("it does not say why it hears nothing: %q", gone.NotReady())
 	}
@@ -199,7 +199,7 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 	}
 
 	// A new voter that never joins must be visible, so that an operator can replace it.
-	never := federation.Key(testfed.Key("never").Public()).String()
+	never := federation.Key(fsmtest.Key("never").Public()).String()
 	submit("region.voter", map[string]any{"region": "a", "op": "add", "node": never, "name": "a-9"})
 	if !check.Within(check.Patience, func() bool {
 		s, err := nodes[1].Status()

@@ -8,8 +8,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestANodeSaysWhomItWaitsFor: the message has the address of a founding voter that is down, or says that there is none.
@@ -17,7 +17,7 @@ import (
 //test:e2e
 func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 	const nobody = "/ip4/127.0.0.1/tcp/1"
-	fed := testfed.New(1, 3, func(d *federation.Document) { d.Regions[0].Voters[1].Addresses = []string{nobody} })
+	fed := fsmtest.New(1, 3, func(d *federation.Document) { d.Regions[0].Voters[1].Addresses = []string{nobody} })
 	n, err := Start(t.Context(), Config{Home: fed.Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +40,7 @@ func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 //
 //test:e2e
 func TestAnEmptyLedgerAnswersNoRead(t *testing.T) {
-	n, err := Start(t.Context(), Config{Home: testfed.New(1, 3).Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: HTTPInMemory})
+	n, err := Start(t.Context(), Config{Home: fsmtest.New(1, 3).Home(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: HTTPInMemory})
 	if err != nil {
 		t.Fatal(err)
 	}

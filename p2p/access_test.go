@@ -14,30 +14,30 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // cast contains one node of each kind that a node of region a can meet.
 type cast struct {
-	fed   *testfed.Federation
+	fed   *fsmtest.Federation
 	raft  RaftPeers
 	known bool
 	peers map[string]peer.ID
 }
 
 func newCast(t *testing.T) *cast {
-	fed := testfed.New(2, 3)
+	fed := fsmtest.New(2, 3)
 	c := &cast{fed: fed, peers: map[string]peer.ID{
 		"listed voter":                   idOf(t, fed.Nodes["a"][0]),
 		"listed, removed from Raft":      idOf(t, fed.Nodes["a"][2]),
-		"voter that is not listed":       idOf(t, testfed.Key("replacement")),
-		"Raft non-voter, not listed":     idOf(t, testfed.Key("catching-up")),
-		"invited member":                 idOf(t, testfed.Key("member")),
-		"member, invitation expired":     idOf(t, testfed.Key("late")),
+		"voter that is not listed":       idOf(t, fsmtest.Key("replacement")),
+		"Raft non-voter, not listed":     idOf(t, fsmtest.Key("catching-up")),
+		"invited member":                 idOf(t, fsmtest.Key("member")),
+		"member, invitation expired":     idOf(t, fsmtest.Key("late")),
 		"listed voter of another region": idOf(t, fed.Nodes["b"][0]),
-		"voter by another's ledger":      idOf(t, testfed.Key("b-new")),
-		"registered agent":               idOf(t, testfed.Key("agent")),
-		"unknown key":                    idOf(t, testfed.Key("stranger")),
+		"voter by another's ledger":      idOf(t, fsmtest.Key("b-new")),
+		"registered agent":               idOf(t, fsmtest.Key("agent")),
+		"unknown key":                    idOf(t, fsmtest.Key("stranger")),
 	}}
 	c.raft = NewRaftPeers([]peer.ID{c.peers["listed voter"], idOf(t, fed.Nodes["a"][1]), c.peers["voter that is not listed"]},
 		[]peer.ID{c.peers["Raft non-voter, not listed"]})
@@ -45,14 +45,18 @@ func newCast(t *testing.T) *cast {
 }
 
 func (c *cast) access(t *testing.T, logger *slog.Logger) *Access {
-	a := newAccessWith(t, AccessConfig{Region: "a", Raft: func() (RaftPeers, bool) { return c.raft, c.known },
+	a := newAccessWith(t, AccessConfig{
+		Region: "a", Raft: func() (RaftPeers, bool) { return c.raft, c.known },
 		Client: func(p peer.ID) bool { return p == c.peers["registered agent"] }, Logger: logger,
 		Foreign: func() map[peer.ID]ForeignVoter {
-			return map[peer.ID]ForeignVoter{c.peers["voter by another's ledger"]: {Regions: []string{"b"}, Addresses: []string{"/ip4/10.1.1.1/tcp/1"}},
-				c.peers["listed voter"]: {Regions: []string{"b"}}}
-		}}, c.fed.Document)
+			return map[peer.ID]ForeignVoter{
+				c.peers["voter by another's ledger"]: {Regions: []string{"b"}, Addresses: []string{"/ip4/10.1.1.1/tcp/1"}},
+				c.peers["listed voter"]:              {Regions: []string{"b"}},
+			}
+		},
+	}, c.fed.Document)
 	for label, lifetime := range map[string]time.Duration{"member": time.Hour, "late": time.Minute} {
-		key := testfed.Key(label)
+		key := fsmtest.Key(label)
 		text := invite(t, c.fed, "a", key, func(inv *Invitation) { inv.ExpiresMillis = time.Now().Add(lifetime).UnixMilli() })
 		if _, err := a.Admit(idOf(t, key), text); err != nil {
 			t.Fatal(err)
@@ -147,7 +151,7 @@ func TestAccessWithoutDocument(t *testing.T) {
 			t.Errorf("%s: must be a stranger who may only join", name)
 		}
 	}
-	if _, err := a.Admit(c.peers["invited member"], invite(t, c.fed, "a", testfed.Key("member"))); !errors.Is(err, ErrInvitation) {
+	if _, err := a.Admit(c.peers["invited member"], invite(t, c.fed, "a", fsmtest.Key("member"))); !errors.Is(err, ErrInvitation) {
 		t.Errorf("admitted without a document to check by: %v", err)
 	}
 	if err := newAccess(t, "nowhere", nil).SetDocument(c.fed.Document); err == nil {
@@ -159,16 +163,16 @@ func TestAccessNewDocumentDropsAdmissions(t *testing.T) {
 	c := newCast(t)
 	a := c.access(t, nil)
 	member := c.peers["invited member"]
-	next := testfed.New(2, 3, testfed.Later(2)).Document
+	next := fsmtest.New(2, 3, fsmtest.Later(2)).Document
 	if err := a.SetDocument(next); err != nil {
 		t.Fatal(err)
 	}
 	if a.Role(member) != Member {
 		t.Error("a document with the same operator dropped the member")
 	}
-	next = testfed.New(2, 3, func(d *federation.Document) {
-		testfed.Later(3)(d)
-		d.Regions[0].Operators = []federation.Key{testfed.Key("new-operator").Public()}
+	next = fsmtest.New(2, 3, func(d *federation.Document) {
+		fsmtest.Later(3)(d)
+		d.Regions[0].Operators = []federation.Key{fsmtest.Key("new-operator").Public()}
 	}).Document
 	if err := a.SetDocument(next); err != nil {
 		t.Fatal(err)
@@ -183,7 +187,7 @@ func TestAccessAdmissionsAreBounded(t *testing.T) {
 		c := newCast(t)
 		a := newAccess(t, "a", c.fed.Document)
 		admit := func(i int, lifetime time.Duration) error {
-			key := testfed.Key(fmt.Sprint("member-", i))
+			key := fsmtest.Key(fmt.Sprint("member-", i))
 			_, err := a.Admit(idOf(t, key), invite(t, c.fed, "a", key, func(inv *Invitation) { inv.ExpiresMillis = time.Now().Add(lifetime).UnixMilli() }))
 			return err
 		}
@@ -234,7 +238,7 @@ func TestRefusalsAreLoggedOnceAMinute(t *testing.T) {
 			t.Errorf("%d lines after the minute, want 3", n)
 		}
 		for i := range 2 * refusalLogPeersMax {
-			_ = a.Allow(idOf(t, testfed.Key(fmt.Sprint("flood-", i))), ProtocolRaft)
+			_ = a.Allow(idOf(t, fsmtest.Key(fmt.Sprint("flood-", i))), ProtocolRaft)
 		}
 		if n := len(a.refused.logged); n > refusalLogPeersMax {
 			t.Errorf("%d peers remembered for logging, at most %d", n, refusalLogPeersMax)

@@ -5,13 +5,13 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestPeerIDIsThatOfLibp2p guards the prefix that PeerID writes by hand.
 func TestPeerIDIsThatOfLibp2p(t *testing.T) {
-	key := testfed.Key("a node")
+	key := fsmtest.Key("a node")
 	want, err := peer.IDFromPrivateKey(p2p.HostKey(key))
 	if err != nil {
 		t.Fatal(err)

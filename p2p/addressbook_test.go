@@ -16,7 +16,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 	"pgregory.net/rapid"
 
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 func addr(n int) ma.Multiaddr {
@@ -26,7 +26,7 @@ func addr(n int) ma.Multiaddr {
 func TestBookRemembers(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "peers.json")
 	b := OpenAddressBook(path, quiet())
-	p, q := idOf(t, testfed.Key("p")), idOf(t, testfed.Key("q"))
+	p, q := idOf(t, fsmtest.Key("p")), idOf(t, fsmtest.Key("q"))
 	if !b.Confirm(p, texts([]ma.Multiaddr{addr(1), addr(2)})) || b.Confirm(p, texts([]ma.Multiaddr{addr(2)})) || b.Learn(p, texts([]ma.Multiaddr{addr(1)})) {
 		t.Error("news are not told from what is known")
 	}
@@ -68,9 +68,9 @@ func TestBookIsBounded(t *testing.T) {
 			host := fmt.Sprintf("n%d-%d.", i, j)
 			return ma.StringCast("/dns4/" + host + strings.Repeat("x", AddressBytesMax-len("/dns4/")-len(host)-len(tail)) + tail)
 		}
-		first, second := idOf(t, testfed.Key("0")), idOf(t, testfed.Key("1"))
+		first, second := idOf(t, fsmtest.Key("0")), idOf(t, fsmtest.Key("1"))
 		for i := range BookPeersMax + 1 {
-			id := idOf(t, testfed.Key(fmt.Sprint(i)))
+			id := idOf(t, fsmtest.Key(fmt.Sprint(i)))
 			addrs := make([]ma.Multiaddr, 0, AddressesMax+1)
 			for j := range AddressesMax + 1 {
 				addrs = append(addrs, long(i, j))
@@ -106,7 +106,7 @@ func TestBookIsBounded(t *testing.T) {
 }
 
 func TestBookOfNoUse(t *testing.T) {
-	id := idOf(t, testfed.Key("p"))
+	id := idOf(t, fsmtest.Key("p"))
 	entry := func(members string) string { return `{"peers":[{` + members + `}],"v":1}` }
 	good := fmt.Sprintf(`"id":%q,"addresses":["/ip4/1.2.3.4/tcp/1"],"seen_ms":1`, id.String())
 	for name, text := range map[string]string{
@@ -149,7 +149,7 @@ func TestBookOfNoUse(t *testing.T) {
 func TestBookSurvivesAnInterruptedWrite(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "peers.json")
 	b := OpenAddressBook(path, quiet())
-	id := idOf(t, testfed.Key("p"))
+	id := idOf(t, fsmtest.Key("p"))
 	b.Confirm(id, texts([]ma.Multiaddr{addr(1)}))
 	if _, err := b.Save(); err != nil {
 		t.Fatal(err)
@@ -213,7 +213,7 @@ func TestBookProperties(t *testing.T) {
 
 func FuzzBook(f *testing.F) {
 	b := OpenAddressBook("", quiet())
-	id := PeerID(testfed.Key("p").Public())
+	id := PeerID(fsmtest.Key("p").Public())
 	b.Confirm(id, texts([]ma.Multiaddr{addr(1)}))
 	b.Invited(id, []byte("{}"))
 	f.Add(b.encode())
@@ -233,7 +233,7 @@ func FuzzBook(f *testing.F) {
 // Addresses that a peer sent itself must not be replaced by those that another peer sent.
 func TestHearsayDoesNotPushOutWhatIsKnown(t *testing.T) {
 	b := OpenAddressBook("", quiet())
-	id := idOf(t, testfed.Key("moved"))
+	id := idOf(t, fsmtest.Key("moved"))
 	b.Confirm(id, texts([]ma.Multiaddr{addr(1)})) // sent by the peer itself, or used to reach it
 	lies := make([]ma.Multiaddr, 0, AddressesMax)
 	for i := range AddressesMax {

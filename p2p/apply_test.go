@@ -10,11 +10,11 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 func TestApplicationsAreLimited(t *testing.T) {
-	fed, key := testfed.New(1, 1), testfed.Key("member")
+	fed, key := fsmtest.New(1, 1), fsmtest.Key("member")
 	voter, member := newHost(t, fed.Nodes["a"][0]), newHost(t, key)
 	var last Applicant
 	inviter := func(_ context.Context, from Applicant) (Invitation, error) {
@@ -55,10 +55,12 @@ func TestApplicationsAreLimited(t *testing.T) {
 
 //test:e2e
 func TestApplyChecksTheAnswer(t *testing.T) {
-	fed, key := testfed.New(2, 1), testfed.Key("member")
+	fed, key := fsmtest.New(2, 1), fsmtest.Key("member")
 	forged := func(i *Invitation) { i.Federation = "other" }
-	answers := map[string][]byte{"another node": invite(t, fed, "a", testfed.Key("other")), "another region": invite(t, fed, "b", key),
-		"another federation": invite(t, fed, "a", key, forged), "an escape sequence": nil}
+	answers := map[string][]byte{
+		"another node": invite(t, fed, "a", fsmtest.Key("other")), "another region": invite(t, fed, "b", key),
+		"another federation": invite(t, fed, "a", key, forged), "an escape sequence": nil,
+	}
 	voter, member := newHost(t, fed.Nodes["a"][0]), newHost(t, key)
 	newPeerManagerFor(t, voter, newAccess(t, "a", fed.Document), PeerManagerConfig{Inviter: func(_ context.Context, from Applicant) (Invitation, error) {
 		if text := answers[string(from.Proof)]; text != nil {

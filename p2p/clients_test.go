@@ -12,14 +12,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/sim/memnet"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // crowd is a voter with the limits of a real host, in a region with open registration.
 type crowd struct {
 	t       *testing.T
-	fed     *testfed.Federation
+	fed     *fsmtest.Federation
 	net     *memnet.Network
 	server  *memnet.Host
 	access  *Access
@@ -28,7 +28,7 @@ type crowd struct {
 
 func newCrowd(t *testing.T) *crowd {
 	t.Helper()
-	c := &crowd{t: t, fed: testfed.New(2, 3), net: memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return 0 }})}
+	c := &crowd{t: t, fed: fsmtest.New(2, 3), net: memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return 0 }})}
 	c.server = c.host("a-1", "")
 	limits, err := NewResources()
 	if err != nil {
@@ -42,7 +42,7 @@ func newCrowd(t *testing.T) *crowd {
 }
 
 func (c *crowd) host(name, address string) *memnet.Host {
-	h, err := c.net.NewHost(HostKey(testfed.Key(name)))
+	h, err := c.net.NewHost(HostKey(fsmtest.Key(name)))
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -80,7 +80,7 @@ func (c *crowd) has(hosts ...host.Host) bool {
 
 func (c *crowd) member(name, address string) host.Host {
 	c.t.Helper()
-	if _, err := c.access.Admit(idOf(c.t, testfed.Key(name)), invite(c.t, c.fed, "a", testfed.Key(name))); err != nil {
+	if _, err := c.access.Admit(idOf(c.t, fsmtest.Key(name)), invite(c.t, c.fed, "a", fsmtest.Key(name))); err != nil {
 		c.t.Fatal(err)
 	}
 	return c.arrive(name, address, false)
@@ -128,7 +128,7 @@ func TestClientsLeaveNodesTheirPlaces(t *testing.T) {
 		c, places := newCrowd(t), defaultHostLimits().withClients()
 		const office = "/ip4/192.0.2.1/tcp/1"
 		nodes := []host.Host{c.arrive("late-invitation", "", false)} // the oldest idle client, until it shows that it is a member
-		if _, err := c.access.Admit(nodes[0].ID(), invite(t, c.fed, "a", testfed.Key("late-invitation"))); err != nil {
+		if _, err := c.access.Admit(nodes[0].ID(), invite(t, c.fed, "a", fsmtest.Key("late-invitation"))); err != nil {
 			t.Fatal(err)
 		}
 		elapse(clientGrace)

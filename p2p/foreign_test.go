@@ -10,7 +10,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 func TestForeignVotersByDocumentAndLedger(t *testing.T) {
@@ -39,9 +39,11 @@ func TestForeignVotersByDocumentAndLedger(t *testing.T) {
 
 // Another region lists the key of one of our agents as its voter. The agent must keep its rights.
 func TestAnotherRegionCannotShutAnAgentOut(t *testing.T) {
-	fed, agent := testfed.New(2, 1), idOf(t, testfed.Key("agent"))
-	a := newAccessWith(t, AccessConfig{Region: "a", Client: func(p peer.ID) bool { return p == agent },
-		Foreign: func() map[peer.ID]ForeignVoter { return map[peer.ID]ForeignVoter{agent: {Regions: []string{"b"}}} }}, fed.Document)
+	fed, agent := fsmtest.New(2, 1), idOf(t, fsmtest.Key("agent"))
+	a := newAccessWith(t, AccessConfig{
+		Region: "a", Client: func(p peer.ID) bool { return p == agent },
+		Foreign: func() map[peer.ID]ForeignVoter { return map[peer.ID]ForeignVoter{agent: {Regions: []string{"b"}}} },
+	}, fed.Document)
 	if a.Role(agent) != Foreign {
 		t.Fatalf("the agent is a %v: nothing was tried", a.Role(agent))
 	}
@@ -56,7 +58,7 @@ func TestAnotherRegionCannotShutAnAgentOut(t *testing.T) {
 // abroad runs the peer manager of one node in a federation of four regions, on a simulated network.
 func abroad(t *testing.T, cfg PeerManagerConfig, raft func(self peer.ID) []peer.ID, test func(t *testing.T, w *wire, voters func(region string) []peer.ID)) {
 	synctest.Test(t, func(t *testing.T) {
-		fed := testfed.New(4, 3)
+		fed := fsmtest.New(4, 3)
 		self := idOf(t, fed.Nodes["a"][0])
 		a := newAccessWith(t, AccessConfig{Region: "a", Raft: func() (RaftPeers, bool) { return NewRaftPeers(raft(self), nil), true }}, fed.Document)
 		w := newWire(self)
@@ -163,7 +165,7 @@ func TestKeeperBacksOffFromARegionThatIsGone(t *testing.T) {
 func TestKeeperCountsWhoDialledIn(t *testing.T) {
 	in := make(map[peer.ID]bool)
 	synctest.Test(t, func(t *testing.T) {
-		fed := testfed.New(2, 3)
+		fed := fsmtest.New(2, 3)
 		self := idOf(t, fed.Nodes["a"][0])
 		a := newAccessWith(t, AccessConfig{Region: "a", Raft: func() (RaftPeers, bool) { return NewRaftPeers([]peer.ID{self}, nil), true }}, fed.Document)
 		w := newWire(self)
@@ -201,12 +203,12 @@ func TestMembersKeepNoForeignConnections(t *testing.T) {
 
 // TestForeignConnectionsSpread counts the connections to each voter of a region when many nodes connect to it.
 func TestForeignConnectionsSpread(t *testing.T) {
-	fed := testfed.New(2, 5)
+	fed := fsmtest.New(2, 5)
 	a := newAccess(t, "a", fed.Document)
 	first := map[peer.ID]int{}
 	const nodes = 500
 	for i := range nodes {
-		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, testfed.Key(fmt.Sprint("node-", i)))))
+		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fsmtest.Key(fmt.Sprint("node-", i)))))
 		first[k.Foreign("b")[0]]++
 		k.cancel()
 	}
@@ -221,7 +223,7 @@ func TestForeignConnectionsSpread(t *testing.T) {
 }
 
 func TestForeignAddressesAreLearned(t *testing.T) {
-	fed := testfed.New(2, 1)
+	fed := fsmtest.New(2, 1)
 	k := newPeerManager(newAccess(t, "a", fed.Document), PeerManagerConfig{Logger: quiet()}, newWire(idOf(t, fed.Nodes["a"][0])))
 	defer k.cancel()
 	other := idOf(t, fed.Nodes["b"][0])

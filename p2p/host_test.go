@@ -13,13 +13,13 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 //test:e2e
 func TestIdentity(t *testing.T) {
-	key := testfed.Key("node")
+	key := fsmtest.Key("node")
 	h := newHost(t, key)
 	id := idOf(t, key)
 	if h.ID() != id {
@@ -44,13 +44,13 @@ func TestIdentity(t *testing.T) {
 //test:e2e
 func TestHostServesTCPAndQUICAndSaysWhatItIs(t *testing.T) {
 	noLeaks(t, "github.com/libp2p/go-libp2p")
-	server := newHostWith(t, Config{Key: testfed.Key("server"), Version: "1.2.3", Listen: []string{onTCP, onQUIC}})
+	server := newHostWith(t, Config{Key: fsmtest.Key("server"), Version: "1.2.3", Listen: []string{onTCP, onQUIC}})
 	for _, want := range []string{"tcp", "quic-v1"} {
 		i := slices.IndexFunc(server.Addrs(), func(a maddr) bool { return strings.Contains(a.String(), "/"+want) })
 		if i < 0 {
 			t.Fatalf("no %s address in %v", want, server.Addrs())
 		}
-		client := newHost(t, testfed.Key("client-"+want))
+		client := newHost(t, fsmtest.Key("client-"+want))
 		if err := client.Connect(t.Context(), peer.AddrInfo{ID: server.ID(), Addrs: server.Addrs()[i : i+1]}); err != nil {
 			t.Fatal(err)
 		}
@@ -72,11 +72,11 @@ func TestHostServesTCPAndQUICAndSaysWhatItIs(t *testing.T) {
 //test:e2e
 func TestHostAnnounces(t *testing.T) {
 	const public = "/ip4/203.0.113.7/tcp/4420"
-	h := newHostWith(t, Config{Key: testfed.Key("natted"), Listen: []string{onTCP}, Announce: []string{public}})
+	h := newHostWith(t, Config{Key: fsmtest.Key("natted"), Listen: []string{onTCP}, Announce: []string{public}})
 	if got := fmt.Sprint(h.Addrs()); got != "["+public+"]" {
 		t.Errorf("announces %s", got)
 	}
-	other := newHost(t, testfed.Key("other"))
+	other := newHost(t, fsmtest.Key("other"))
 	connectTo := peer.AddrInfo{ID: h.ID(), Addrs: h.Network().ListenAddresses()}
 	if err := other.Connect(t.Context(), connectTo); err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestHostAnnounces(t *testing.T) {
 
 //test:e2e
 func TestHostConfigRefused(t *testing.T) {
-	key := testfed.Key("node")
+	key := fsmtest.Key("node")
 	for name, c := range map[string]struct {
 		cfg  Config
 		says string
@@ -114,9 +114,9 @@ func TestHostConfigRefused(t *testing.T) {
 //test:e2e
 func TestHostFailsOnATakenPort(t *testing.T) {
 	noLeaks(t, "github.com/libp2p/go-libp2p")
-	first := newHostWith(t, Config{Key: testfed.Key("first"), Listen: []string{onTCP, onQUIC}})
+	first := newHostWith(t, Config{Key: fsmtest.Key("first"), Listen: []string{onTCP, onQUIC}})
 	for _, a := range first.Network().ListenAddresses() {
-		h, err := NewHost(Config{Key: testfed.Key("second"), Listen: []string{onTCP, a.String()}})
+		h, err := NewHost(Config{Key: fsmtest.Key("second"), Listen: []string{onTCP, a.String()}})
 		if err == nil {
 			_ = h.Close()
 			t.Errorf("a second node listens on %s too", a)
@@ -130,15 +130,15 @@ func TestHostFailsOnATakenPort(t *testing.T) {
 func TestHostLimitsConnections(t *testing.T) {
 	limits := defaultHostLimits()
 	limits.conns, limits.connsPerPeer = 8, 1
-	server := newHostWith(t, Config{Key: testfed.Key("server"), Listen: []string{onTCP}, limits: limits})
+	server := newHostWith(t, Config{Key: fsmtest.Key("server"), Listen: []string{onTCP}, limits: limits})
 	const inboundMax = 8 * 3 / 4
 	var clients []host.Host
 	for i := range inboundMax {
-		h := newHost(t, testfed.Key(fmt.Sprint("client-", i)))
+		h := newHost(t, fsmtest.Key(fmt.Sprint("client-", i)))
 		connect(t, h, server)
 		clients = append(clients, h)
 	}
-	late := newHost(t, testfed.Key("late"))
+	late := newHost(t, fsmtest.Key("late"))
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	err := late.Connect(ctx, addrInfo(server))
@@ -160,8 +160,8 @@ func TestHostLimitsConnections(t *testing.T) {
 func TestHostLimitsStreams(t *testing.T) {
 	limits := defaultHostLimits()
 	limits.streamsPerPeer = 16
-	server := newHostWith(t, Config{Key: testfed.Key("server"), Listen: []string{onTCP}, limits: limits})
-	client := newHost(t, testfed.Key("client"))
+	server := newHostWith(t, Config{Key: fsmtest.Key("server"), Listen: []string{onTCP}, limits: limits})
+	client := newHost(t, fsmtest.Key("client"))
 	const inboundMax = 16 / 2                                                                // for one protocol and peer
 	server.SetStreamHandler("/test", func(s network.Stream) { _, _ = s.Write([]byte("x")) }) // and it stays open
 	connect(t, client, server)
@@ -186,7 +186,7 @@ func TestHostLimitsStreams(t *testing.T) {
 }
 
 func TestParseAddress(t *testing.T) {
-	id := idOf(t, testfed.Key("node")).String()
+	id := idOf(t, fsmtest.Key("node")).String()
 	for _, good := range []string{"/ip4/127.0.0.1/tcp/1", "/ip6/::1/udp/1/quic-v1", "/dns4/node.example.org/tcp/4420", "/dns/x/udp/2/quic-v1"} {
 		got, err := ParseAddress(good + "/p2p/" + id)
 		if err != nil || got.ID.String() != id || len(got.Addrs) != 1 || got.Addrs[0].String() != good {

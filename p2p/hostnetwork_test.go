@@ -7,15 +7,15 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // TestAMemberReachesAVoterThatItIsNotConnectedTo: the member is connected to one voter, and calls another one that leads.
 //
 //test:e2e
 func TestAMemberReachesAVoterThatItIsNotConnectedTo(t *testing.T) {
-	fed := testfed.New(1, 3)
-	member, leader := newHost(t, testfed.Key("member")), newHost(t, fed.Nodes["a"][1])
+	fed := fsmtest.New(1, 3)
+	member, leader := newHost(t, fsmtest.Key("member")), newHost(t, fed.Nodes["a"][1])
 	const echo = "/test/echo"
 	leader.SetStreamHandler(echo, func(s network.Stream) { _ = s.Close() })
 	var voters []peer.ID

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func TestInvitationRoundTrip(t *testing.T) {
-	fed := testfed.New(2, 1)
-	key := testfed.Key("member")
+	fed := fsmtest.New(2, 1)
+	key := fsmtest.Key("member")
 	text := invite(t, fed, "a", key)
 	inv, err := ParseInvitation(text)
 	if err != nil {
@@ -39,15 +39,15 @@ func TestInvitationRoundTrip(t *testing.T) {
 }
 
 func TestInvitationRefused(t *testing.T) {
-	fed := testfed.New(2, 1)
+	fed := fsmtest.New(2, 1)
 	now := time.UnixMilli(1_800_000_000_000)
-	base := Invitation{Federation: "test", Region: "a", Node: testfed.Key("member").Public(), Role: RoleMember, ExpiresMillis: now.UnixMilli() + 1}
+	base := Invitation{Federation: "test", Region: "a", Node: fsmtest.Key("member").Public(), Role: RoleMember, ExpiresMillis: now.UnixMilli() + 1}
 	signed := func(change func(*Invitation), by string) Invitation {
 		inv := base
 		change(&inv)
-		inv.Operator = testfed.Key(by).Public()
+		inv.Operator = fsmtest.Key(by).Public()
 		digest := inv.digest()
-		inv.Signature = testfed.Sign(testfed.Key(by), digest[:])
+		inv.Signature = fsmtest.Sign(fsmtest.Key(by), digest[:])
 		return inv
 	}
 	same := func(*Invitation) {}
@@ -88,8 +88,8 @@ func TestInvitationRefused(t *testing.T) {
 }
 
 func TestInvitationIsForItsNodeAndRegionOnly(t *testing.T) {
-	fed := testfed.New(2, 1)
-	member, other := testfed.Key("member"), testfed.Key("other")
+	fed := fsmtest.New(2, 1)
+	member, other := fsmtest.Key("member"), fsmtest.Key("other")
 	text := invite(t, fed, "a", member)
 	if _, err := newAccess(t, "a", fed.Document).Admit(idOf(t, other), text); !errors.Is(err, ErrInvitation) {
 		t.Errorf("shown by another node: %v", err)
@@ -107,8 +107,8 @@ func TestInvitationIsForItsNodeAndRegionOnly(t *testing.T) {
 }
 
 func TestParseInvitationStrict(t *testing.T) {
-	fed := testfed.New(1, 1)
-	text := string(invite(t, fed, "a", testfed.Key("member")))
+	fed := fsmtest.New(1, 1)
+	text := string(invite(t, fed, "a", fsmtest.Key("member")))
 	edit := func(from, to string) string {
 		if !strings.Contains(text, from) {
 			t.Fatalf("%q is not in %s", from, text)
@@ -148,7 +148,7 @@ func TestParseInvitationStrict(t *testing.T) {
 }
 
 func FuzzParseInvitation(f *testing.F) {
-	inv, err := SignInvitation(Invitation{Federation: "test", Region: "a", Node: federation.Key(testfed.Key("m").Public()), ExpiresMillis: 1}, testfed.Key("o"))
+	inv, err := SignInvitation(Invitation{Federation: "test", Region: "a", Node: federation.Key(fsmtest.Key("m").Public()), ExpiresMillis: 1}, fsmtest.Key("o"))
 	if err != nil {
 		f.Fatal(err)
 	}

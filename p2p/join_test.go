@@ -17,19 +17,19 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // region starts the voters of a region, each with a keeper, and connects none.
 type regionKit struct {
-	fed      *testfed.Federation
+	fed      *fsmtest.Federation
 	hosts    []host.Host
 	accesses []*Access
 	keepers  []*PeerManager
 }
 
-func newRegion(t *testing.T, name string, fed *testfed.Federation, listen string) *regionKit {
+func newRegion(t *testing.T, name string, fed *fsmtest.Federation, listen string) *regionKit {
 	t.Helper()
 	r := &regionKit{fed: fed}
 	for _, key := range fed.Nodes[name] {
@@ -58,7 +58,7 @@ func newPeerManagerFor(t *testing.T, h host.Host, a *Access, cfg PeerManagerConf
 // deadAddress returns an address with a valid identity on which nothing listens.
 func deadAddress(t *testing.T) string {
 	t.Helper()
-	h := newHost(t, testfed.Key("dead"))
+	h := newHost(t, fsmtest.Key("dead"))
 	address := multiaddr(h)
 	if err := h.Close(); err != nil {
 		t.Fatal(err)
@@ -91,7 +91,7 @@ func silentAddress(t *testing.T, accepted *atomic.Int32) string {
 	}()
 	t.Cleanup(func() { _ = l.Close(); <-done })
 	port := l.Addr().(*net.TCPAddr).Port
-	return fmt.Sprintf("/ip4/127.0.0.1/tcp/%d/p2p/%s", port, idOf(t, testfed.Key("silent")))
+	return fmt.Sprintf("/ip4/127.0.0.1/tcp/%d/p2p/%s", port, idOf(t, fsmtest.Key("silent")))
 }
 
 //test:e2e
@@ -99,16 +99,17 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
 			noLeaks(t)
-			fed := testfed.New(2, 3)
+			fed := fsmtest.New(2, 3)
 			r := newRegion(t, "a", fed, listen)
 			r.keepers[0].Learn([]PeerRecord{{ID: []byte(r.hosts[1].ID()), Region: "a", Addresses: OwnAddresses(r.hosts[1])}})
 			var silent atomic.Int32
-			member := newHostWith(t, Config{Key: testfed.Key("member"), Listen: []string{onTCP, onQUIC}})
+			member := newHostWith(t, Config{Key: fsmtest.Key("member"), Listen: []string{onTCP, onQUIC}})
 			pin := fed.Document.Digest()
 			began := time.Now()
 			joined, err := Join(t.Context(), member, JoinConfig{
 				Addresses: []string{deadAddress(t), silentAddress(t, &silent), multiaddr(r.hosts[0])},
-				Region:    "a", Pin: &pin, Invitation: invite(t, fed, "a", testfed.Key("member")), Logger: quiet()})
+				Region:    "a", Pin: &pin, Invitation: invite(t, fed, "a", fsmtest.Key("member")), Logger: quiet(),
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -140,7 +141,7 @@ func TestJoinWithTheFirstPeersDown(t *testing.T) {
 //test:e2e
 func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
 	noLeaks(t)
-	fed := testfed.New(1, 1)
+	fed := fsmtest.New(1, 1)
 	key := fed.Nodes["a"][0]
 	first := newHost(t, key)
 	address := multiaddr(first)
@@ -148,7 +149,7 @@ func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
-	member := newHost(t, testfed.Key("member"))
+	member := newHost(t, fsmtest.Key("member"))
 	type result struct {
 		joined *Joined
 		err    error
@@ -170,10 +171,10 @@ func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
 
 func TestJoinGivesUpWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dead := "/ip4/127.0.0.1/tcp/1/p2p/" + PeerID(testfed.Key("dead").Public()).String()
+		dead := "/ip4/127.0.0.1/tcp/1/p2p/" + PeerID(fsmtest.Key("dead").Public()).String()
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
-		_, err := Join(ctx, hostsInMemory(t)(testfed.Key("member")), JoinConfig{Addresses: []string{dead}, Region: "a", Logger: quiet()})
+		_, err := Join(ctx, hostsInMemory(t)(fsmtest.Key("member")), JoinConfig{Addresses: []string{dead}, Region: "a", Logger: quiet()})
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "after 1 rounds") {
 			t.Errorf("%v", err)
 		}
@@ -183,10 +184,10 @@ func TestJoinGivesUpWithItsContext(t *testing.T) {
 //test:e2e
 func TestJoinRefused(t *testing.T) {
 	noLeaks(t)
-	fed := testfed.New(2, 1)
-	other := testfed.New(1, 1, func(d *federation.Document) { d.Name = "other" })
+	fed := fsmtest.New(2, 1)
+	other := fsmtest.New(1, 1, func(d *federation.Document) { d.Name = "other" })
 	r := newRegion(t, "a", fed, onTCP)
-	memberKey := testfed.Key("member")
+	memberKey := fsmtest.Key("member")
 	member := newHost(t, memberKey)
 	wrong := [32]byte{1}
 	expired := invite(t, fed, "a", memberKey, func(inv *Invitation) { inv.ExpiresMillis = 1 })
@@ -204,7 +205,7 @@ func TestJoinRefused(t *testing.T) {
 		"an expired invitation":               {JoinConfig{Region: "a", Invitation: expired}, nil, "expired at"},
 		"an invitation by another region":     {JoinConfig{Region: "a", Invitation: byOther.Canonical()}, nil, "not an operator"},
 		"an invitation of another federation": {JoinConfig{Region: "a", Invitation: invite(t, other, "a", memberKey)}, nil, "federation"},
-		"an invitation of another node":       {JoinConfig{Region: "a", Invitation: invite(t, fed, "a", testfed.Key("else"))}, nil, "names node"},
+		"an invitation of another node":       {JoinConfig{Region: "a", Invitation: invite(t, fed, "a", fsmtest.Key("else"))}, nil, "names node"},
 		"garbage for an invitation":           {JoinConfig{Region: "a", Invitation: []byte("{")}, nil, "invitation"},
 	}
 	for name, c := range cases {
@@ -224,11 +225,13 @@ func TestJoinRefused(t *testing.T) {
 //test:e2e
 func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 	noLeaks(t)
-	fed := testfed.New(2, 1)
+	fed := fsmtest.New(2, 1)
 	r := newRegion(t, "b", fed, onTCP)
 	// A member invited by region a joins through region b. It gets the document, but no more than any stranger.
-	joined, err := Join(t.Context(), newHost(t, testfed.Key("member")), JoinConfig{Addresses: []string{multiaddr(r.hosts[0])}, Region: "a",
-		Invitation: invite(t, fed, "a", testfed.Key("member")), Logger: quiet()})
+	joined, err := Join(t.Context(), newHost(t, fsmtest.Key("member")), JoinConfig{
+		Addresses: []string{multiaddr(r.hosts[0])}, Region: "a",
+		Invitation: invite(t, fed, "a", fsmtest.Key("member")), Logger: quiet(),
+	})
 	if err != nil || joined.Role != "stranger" || len(joined.Peers) != 0 {
 		t.Errorf("%+v, %v", joined, err)
 	}
@@ -245,7 +248,7 @@ func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 //test:e2e
 func TestRegionsFindEachOtherByOneAddress(t *testing.T) {
 	noLeaks(t)
-	fed := testfed.New(3, 3)
+	fed := fsmtest.New(3, 3)
 	regions := map[string][]host.Host{}
 	var known string
 	for _, name := range []string{"a", "b", "c"} {
@@ -277,7 +280,7 @@ func TestRegionsFindEachOtherByOneAddress(t *testing.T) {
 
 //test:e2e
 func TestJoinAddressesAreChecked(t *testing.T) {
-	h := newHost(t, testfed.Key("member"))
+	h := newHost(t, fsmtest.Key("member"))
 	for name, c := range map[string]struct {
 		addresses []string
 		says      string

@@ -14,10 +14,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/memnet" // testnet would be an import cycle
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -157,7 +157,7 @@ func idOf(t *testing.T, key *pci.PrivateKey) peer.ID {
 }
 
 // invite returns an invitation by the region's operator. It is valid for an hour.
-func invite(t *testing.T, fed *testfed.Federation, region string, node *pci.PrivateKey, change ...func(*Invitation)) []byte {
+func invite(t *testing.T, fed *fsmtest.Federation, region string, node *pci.PrivateKey, change ...func(*Invitation)) []byte {
 	t.Helper()
 	inv := Invitation{Federation: fed.Document.Name, Region: region, Node: node.Public(), ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}
 	for _, c := range change {

@@ -14,7 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	ma "github.com/multiformats/go-multiaddr"
 
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 func TestAHostHasRoomForALargeRegion(t *testing.T) {
@@ -58,12 +58,12 @@ func TestOnlyUninvitedStrangersUseUpTheRate(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fed, addHost := testfed.New(2, 1), hostsInMemory(t)
+				fed, addHost := fsmtest.New(2, 1), hostsInMemory(t)
 				voter := addHost(fed.Nodes["a"][0])
 				manager := newPeerManagerFor(t, voter, newAccess(t, "a", fed.Document), PeerManagerConfig{})
 
 				for i := range callers {
-					key := testfed.Key(fmt.Sprint("member-", i))
+					key := fsmtest.Key(fmt.Sprint("member-", i))
 					caller := addHost(key)
 					connect(t, caller, voter)
 					request := &joinRequest{Region: "a", Invitation: invite(t, fed, c.invitedBy, key), NoDocument: true}
@@ -96,8 +96,8 @@ func TestAMemberClosesSurplusConnections(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fed, addHost := testfed.New(1, 3), hostsInMemory(t)
-				member := addHost(testfed.Key("member"))
+				fed, addHost := fsmtest.New(1, 3), hostsInMemory(t)
+				member := addHost(fsmtest.Key("member"))
 				voters := map[peer.ID]host.Host{}
 				for _, key := range fed.Nodes["a"] {
 					voter := addHost(key)

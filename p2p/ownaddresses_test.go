@@ -11,8 +11,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	ma "github.com/multiformats/go-multiaddr"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // onDockerHost returns the addresses of a machine with one network card and six Docker networks, which sort before it.
@@ -83,7 +83,7 @@ func TestTheAddressThatWorksComesFirst(t *testing.T) {
 //test:e2e
 func TestANodeBehindManyBridgesIsFound(t *testing.T) {
 	noLeaks(t)
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	a, b, c := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1]), newHost(t, fed.Nodes["a"][2])
 	kb := newPeerManagerFor(t, b, newAccess(t, "a", fed.Document), PeerManagerConfig{})
 	connect(t, c, b)
@@ -101,7 +101,7 @@ func TestANodeBehindManyBridgesIsFound(t *testing.T) {
 
 //test:e2e
 func TestSeenFirst(t *testing.T) {
-	server, client := newHost(t, testfed.Key("server")), newHost(t, testfed.Key("client"))
+	server, client := newHost(t, fsmtest.Key("server")), newHost(t, fsmtest.Key("client"))
 	connect(t, client, server)
 	elsewhere, here := "/ip4/172.17.0.1/tcp/4420", "/ip4/127.0.0.1/tcp/4420"
 	at := func(h host.Host) string { return h.Addrs()[0].String() }
@@ -110,7 +110,7 @@ func TestSeenFirst(t *testing.T) {
 	}{
 		"the dialler keeps the address that worked": {observedFirst(client, server.ID(), []string{elsewhere, here}), []string{at(server), here, elsewhere}},
 		"the dialled node sees the host":            {observedFirst(server, client.ID(), []string{elsewhere, here}), []string{here, elsewhere}},
-		"nothing else is known about a stranger":    {observedFirst(server, idOf(t, testfed.Key("x")), []string{elsewhere, here}), []string{elsewhere, here}},
+		"nothing else is known about a stranger":    {observedFirst(server, idOf(t, fsmtest.Key("x")), []string{elsewhere, here}), []string{elsewhere, here}},
 	} {
 		if !slices.Equal(c.got, c.want) {
 			t.Errorf("%s: %v, want %v", name, c.got, c.want)
@@ -123,7 +123,7 @@ func TestSeenFirst(t *testing.T) {
 //test:e2e
 func TestEveryNodeIsStartedWithTheSameJoin(t *testing.T) {
 	noLeaks(t)
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	a, b := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1])
 	for _, h := range []host.Host{a, b} {
 		newPeerManagerFor(t, h, newAccess(t, "a", fed.Document), PeerManagerConfig{Bootstrap: []string{multiaddr(a)}})

@@ -17,8 +17,8 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func linked(a, b host.Host) bool {
@@ -30,7 +30,7 @@ func TestKeepersFindEachOtherByOneAddress(t *testing.T) {
 	for name, listen := range map[string]string{"tcp": onTCP, "quic": onQUIC} {
 		t.Run(name, func(t *testing.T) {
 			noLeaks(t)
-			fed := testfed.New(1, 3) // the document has no addresses
+			fed := fsmtest.New(1, 3) // the document has no addresses
 			r := &regionKit{fed: fed}
 			for i, key := range fed.Nodes["a"] {
 				h := newHost(t, key, listen)
@@ -63,7 +63,7 @@ func TestKeepersFindEachOtherByOneAddress(t *testing.T) {
 //test:e2e
 func TestKeeperFollowsAPeerToAnotherPort(t *testing.T) {
 	noLeaks(t)
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	a, b := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1])
 	c := newHost(t, fed.Nodes["a"][2])
 	// Node a is not connected to the node that moves. It learns the new address only from b, in occasional exchanges.
@@ -106,18 +106,20 @@ func TestKeeperFollowsAPeerToAnotherPort(t *testing.T) {
 //test:e2e
 func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 	noLeaks(t)
-	fed := testfed.New(1, 2+1)
+	fed := fsmtest.New(1, 2+1)
 	path := filepath.Join(t.TempDir(), "peers.json")
 	b := newHost(t, fed.Nodes["a"][1])
-	memberKey := testfed.Key("member")
+	memberKey := fsmtest.Key("member")
 	m := newHost(t, memberKey)
 	text := invite(t, fed, "a", memberKey)
 	newPeerManagerFor(t, b, newAccess(t, "a", fed.Document), PeerManagerConfig{})
 	newPeerManagerFor(t, m, newAccess(t, "a", fed.Document), PeerManagerConfig{Bootstrap: []string{multiaddr(b)}, Invitation: text})
 
 	a := newHost(t, fed.Nodes["a"][0])
-	ka, err := NewPeerManager(a, newAccess(t, "a", fed.Document), PeerManagerConfig{BookPath: path, Bootstrap: []string{multiaddr(b)},
-		timing: fastTiming(func(t *timing) { t.exchange = 50 * time.Millisecond }), Logger: quiet()})
+	ka, err := NewPeerManager(a, newAccess(t, "a", fed.Document), PeerManagerConfig{
+		BookPath: path, Bootstrap: []string{multiaddr(b)},
+		timing: fastTiming(func(t *timing) { t.exchange = 50 * time.Millisecond }), Logger: quiet(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,16 +150,16 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 //test:e2e
 func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 	noLeaks(t)
-	fed := testfed.New(2, 1)
+	fed := fsmtest.New(2, 1)
 	a := newHost(t, fed.Nodes["a"][0])
 	k := newPeerManagerFor(t, a, newAccess(t, "a", fed.Document), PeerManagerConfig{})
 	where := []string{"/ip4/127.0.0.1/tcp/1"}
-	node := testfed.Key("node")
+	node := fsmtest.Key("node")
 	id := idOf(t, node)
 	for name, r := range map[string]PeerRecord{
 		"a stranger that is called a voter": {ID: []byte(id), Region: "a", Role: "voter", Addresses: where},
 		"a forged invitation":               {ID: []byte(id), Region: "a", Role: "member", Addresses: where, Invitation: invite(t, fed, "b", node)},
-		"another's invitation":              {ID: []byte(id), Region: "a", Role: "member", Addresses: where, Invitation: invite(t, fed, "a", testfed.Key("else"))},
+		"another's invitation":              {ID: []byte(id), Region: "a", Role: "member", Addresses: where, Invitation: invite(t, fed, "a", fsmtest.Key("else"))},
 		"another region's voter as our own": {ID: []byte(idOf(t, fed.Nodes["b"][0])), Region: "a", Role: "voter", Addresses: where},
 		"itself":                            {ID: []byte(a.ID()), Region: "a", Role: "voter", Addresses: where},
 		"no identity":                       {ID: []byte("x"), Region: "a", Role: "voter", Addresses: where},
@@ -175,13 +177,13 @@ func TestKeeperPassesOverHearsayAboutStrangers(t *testing.T) {
 
 //test:e2e
 func TestJoinAnswerIsBounded(t *testing.T) {
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	h := newHost(t, fed.Nodes["a"][0])
 	access := newAccess(t, "a", fed.Document)
 	book := OpenAddressBook("", quiet())
 	j := &joinServer{host: h, access: access, book: book, onNewAddress: func(peer.ID) {}}
 	for i := range 2 * JoinPeersMax {
-		key := testfed.Key(fmt.Sprint("member-", i))
+		key := fsmtest.Key(fmt.Sprint("member-", i))
 		id := idOf(t, key)
 		if _, err := access.Admit(id, invite(t, fed, "a", key)); err != nil {
 			t.Fatal(err)
@@ -192,7 +194,7 @@ func TestJoinAnswerIsBounded(t *testing.T) {
 		}
 		book.Confirm(id, texts(addrs))
 	}
-	caller, member := idOf(t, fed.Nodes["a"][1]), idOf(t, testfed.Key("member-0"))
+	caller, member := idOf(t, fed.Nodes["a"][1]), idOf(t, fsmtest.Key("member-0"))
 	response, err := j.handle(t.Context(), caller, &joinRequest{Region: "a"})
 	if err != nil {
 		t.Fatal(err)
@@ -221,7 +223,7 @@ func TestJoinAnswerIsBounded(t *testing.T) {
 
 //test:e2e
 func TestKeeperConfigRefused(t *testing.T) {
-	fed := testfed.New(1, 1)
+	fed := fsmtest.New(1, 1)
 	h := newHost(t, fed.Nodes["a"][0])
 	for name, cfg := range map[string]PeerManagerConfig{
 		"malformed bootstrap": {Bootstrap: []string{"localhost:1"}},
@@ -331,15 +333,15 @@ func TestKeeperDropsADeadConnection(t *testing.T) {
 }
 
 func TestKeeperTargets(t *testing.T) {
-	fed := testfed.New(1, 5)
+	fed := fsmtest.New(1, 5)
 	var members []peer.ID
 	for i := range 20 {
-		members = append(members, idOf(t, testfed.Key(fmt.Sprint("member-", i))))
+		members = append(members, idOf(t, fsmtest.Key(fmt.Sprint("member-", i))))
 	}
 	slices.Sort(members)
 	a := newAccess(t, "a", fed.Document)
 	for i := range members {
-		key := testfed.Key(fmt.Sprint("member-", i))
+		key := fsmtest.Key(fmt.Sprint("member-", i))
 		if _, err := a.Admit(idOf(t, key), invite(t, fed, "a", key)); err != nil {
 			t.Fatal(err)
 		}
@@ -373,7 +375,7 @@ func TestKeeperTargets(t *testing.T) {
 			}
 		})
 	}
-	if err := a.SetDocument(testfed.New(1, 5, func(d *federation.Document) {
+	if err := a.SetDocument(fsmtest.New(1, 5, func(d *federation.Document) {
 		d.Regions[0].Voters[1].Addresses = []string{"/ip4/10.9.9.9/tcp/1"}
 	}).Document); err != nil {
 		t.Fatal(err)
@@ -388,11 +390,11 @@ func TestKeeperTargets(t *testing.T) {
 // TestANeighbourIsKeptForAWhile: while a region starts, a member learns of nearer and nearer members. It must not connect to each of them.
 func TestANeighbourIsKeptForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fed := testfed.New(1, 1)
+		fed := fsmtest.New(1, 1)
 		var members []peer.ID
 		a := newAccess(t, "a", fed.Document)
 		for i := range 4 {
-			key := testfed.Key(fmt.Sprint("member-", i))
+			key := fsmtest.Key(fmt.Sprint("member-", i))
 			members = append(members, idOf(t, key))
 			if _, err := a.Admit(members[i], invite(t, fed, "a", key)); err != nil {
 				t.Fatal(err)
@@ -444,11 +446,11 @@ func TestANeighbourIsKeptForAWhile(t *testing.T) {
 
 // TestMembersAreSpreadOverTheVoters: members that all joined through one voter do not all stay connected to it.
 func TestMembersAreSpreadOverTheVoters(t *testing.T) {
-	fed := testfed.New(1, 5)
+	fed := fsmtest.New(1, 5)
 	through := idOf(t, fed.Nodes["a"][0])
 	turned := make(map[peer.ID]int)
 	for i := range 100 {
-		wire := newWire(idOf(t, testfed.Key(fmt.Sprint("member-", i))))
+		wire := newWire(idOf(t, fsmtest.Key(fmt.Sprint("member-", i))))
 		wire.up[through] = true
 		k := newPeerManager(newAccess(t, "a", fed.Document), PeerManagerConfig{Logger: quiet()}, wire)
 		wants := func() (ids []peer.ID) {
@@ -486,10 +488,10 @@ func TestMembersAreSpreadOverTheVoters(t *testing.T) {
 // would forget again.
 func TestAMemberIsNotToldWhatItWouldForget(t *testing.T) {
 	const crowd = 100
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	ids := map[peer.ID][]byte{}
 	for i := range crowd {
-		key := testfed.Key(fmt.Sprint("member-", i))
+		key := fsmtest.Key(fmt.Sprint("member-", i))
 		ids[idOf(t, key)] = invite(t, fed, "a", key)
 	}
 	for self := range ids {
@@ -525,7 +527,7 @@ func TestAMemberIsNotToldWhatItWouldForget(t *testing.T) {
 // TestConnectionsAbroadAreMatched checks that if a voter wants a connection to a voter of another region, that voter wants it too.
 func TestConnectionsAbroadAreMatched(t *testing.T) {
 	const regions, voters = 4, 5
-	fed := testfed.New(regions, voters)
+	fed := fsmtest.New(regions, voters)
 	want := map[[2]peer.ID]bool{}
 	for _, r := range fed.Document.Regions {
 		a := newAccess(t, r.Name, fed.Document)

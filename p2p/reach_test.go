@@ -7,12 +7,12 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/host"
 
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 //test:e2e
 func TestReach(t *testing.T) {
-	one, other := newHostWith(t, Config{Key: testfed.Key("one"), Listen: []string{onTCP}}), newHostWith(t, Config{Key: testfed.Key("other"), Listen: []string{onTCP, onQUIC}})
+	one, other := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP}}), newHostWith(t, Config{Key: fsmtest.Key("other"), Listen: []string{onTCP, onQUIC}})
 	addresses := func(h host.Host) []string { return texts(h.Addrs()) }
 	nobody := "/ip4/127.0.0.1/tcp/1"
 	for name, c := range map[string]struct {

@@ -12,20 +12,22 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // TestSecurityARetiredKeyHasNoRights: region a retires a founder, a later voter and a member, while Raft's configuration and the copies
 // of its ledger still list them. It also tries to retire the nodes of region b.
 func TestSecurityARetiredKeyHasNoRights(t *testing.T) {
-	fed := testfed.New(3, 3)
-	founder, later, member := fed.Nodes["a"][0], testfed.Key("later"), testfed.Key("member")
-	founderOfB, laterOfB := fed.Nodes["b"][0], testfed.Key("later of b")
+	fed := fsmtest.New(3, 3)
+	founder, later, member := fed.Nodes["a"][0], fsmtest.Key("later"), fsmtest.Key("member")
+	founderOfB, laterOfB := fed.Nodes["b"][0], fsmtest.Key("later of b")
 	copies := func() map[peer.ID]ForeignVoter {
 		return map[peer.ID]ForeignVoter{idOf(t, founder): {Regions: []string{"a"}}, idOf(t, later): {Regions: []string{"a"}}, idOf(t, laterOfB): {Regions: []string{"a", "b"}}}
 	}
-	home := newAccessWith(t, AccessConfig{Region: "a", Client: func(peer.ID) bool { return true },
-		Raft: func() (RaftPeers, bool) { return NewRaftPeers([]peer.ID{idOf(t, later)}, nil), true }}, fed.Document)
+	home := newAccessWith(t, AccessConfig{
+		Region: "a", Client: func(peer.ID) bool { return true },
+		Raft: func() (RaftPeers, bool) { return NewRaftPeers([]peer.ID{idOf(t, later)}, nil), true },
+	}, fed.Document)
 	abroad := newAccessWith(t, AccessConfig{Region: "c", Foreign: copies}, fed.Document)
 	invitation := invite(t, fed, "a", member)
 	if _, err := home.Admit(idOf(t, member), invitation); err != nil {
@@ -64,7 +66,7 @@ func TestSecurityARetiredKeyHasNoRights(t *testing.T) {
 // TestSecurityRetirementEndsOpenStreams: the node has dialled the retired key itself, because --join names it.
 func TestSecurityRetirementEndsOpenStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fed, newHost := testfed.New(1, 3), hostsInMemory(t)
+		fed, newHost := fsmtest.New(1, 3), hostsInMemory(t)
 		node, thief := newHost(fed.Nodes["a"][0]), newHost(fed.Nodes["a"][1])
 		access := newAccess(t, "a", fed.Document)
 		k := newPeerManagerFor(t, node, access, PeerManagerConfig{Bootstrap: []string{multiaddr(thief)}})

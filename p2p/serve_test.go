@@ -18,14 +18,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // pair is a voter of region a that serves a protocol, and another node that calls it.
 type pair struct {
-	fed            *testfed.Federation
+	fed            *fsmtest.Federation
 	server, client host.Host
 	access         *Access
 }
@@ -38,8 +38,8 @@ func newPair(t *testing.T, client string, listen string) *pair {
 
 func pairOf(t *testing.T, client string, hostOf func(*pci.PrivateKey) host.Host) *pair {
 	t.Helper()
-	fed := testfed.New(2, 3)
-	p := &pair{fed: fed, access: newAccess(t, "a", fed.Document), server: hostOf(fed.Nodes["a"][0]), client: hostOf(testfed.Key(client))}
+	fed := fsmtest.New(2, 3)
+	p := &pair{fed: fed, access: newAccess(t, "a", fed.Document), server: hostOf(fed.Nodes["a"][0]), client: hostOf(fsmtest.Key(client))}
 	connect(t, p.client, p.server)
 	return p
 }
@@ -126,7 +126,7 @@ func TestWrongProtocolIsRefused(t *testing.T) {
 //test:e2e
 func TestMemberSendingRaftIsRefused(t *testing.T) {
 	p := newPair(t, "member", onTCP)
-	if _, err := p.access.Admit(p.client.ID(), invite(t, p.fed, "a", testfed.Key("member"))); err != nil {
+	if _, err := p.access.Admit(p.client.ID(), invite(t, p.fed, "a", fsmtest.Key("member"))); err != nil {
 		t.Fatal(err)
 	}
 	var handled atomic.Int32
@@ -352,7 +352,7 @@ func TestAStrangersStreamWaitsForItsAdmission(t *testing.T) {
 		want    error
 	}{
 		"admitted meanwhile": {within: patience, happens: func(p *pair, _ *Server) error {
-			_, err := p.access.Admit(p.client.ID(), invite(t, p.fed, "a", testfed.Key("member")))
+			_, err := p.access.Admit(p.client.ID(), invite(t, p.fed, "a", fsmtest.Key("member")))
 			return err
 		}},
 		"never admitted":              {within: 50 * time.Millisecond, want: ErrCallRefused},
@@ -399,7 +399,7 @@ func TestAClientsStreamWaitsForItsAdmission(t *testing.T) {
 		defer access.mu.Unlock()
 		return len(access.awaited)+len(done) > 0
 	})
-	if _, err := access.Admit(p.client.ID(), invite(t, p.fed, "a", testfed.Key("member"))); err != nil {
+	if _, err := access.Admit(p.client.ID(), invite(t, p.fed, "a", fsmtest.Key("member"))); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-done; err != nil {
@@ -409,7 +409,7 @@ func TestAClientsStreamWaitsForItsAdmission(t *testing.T) {
 
 // Strangers can create any number of identities, so the node waits only for a limited number of them.
 func TestOnlySoManyStrangersAreWaitedFor(t *testing.T) {
-	a := newAccess(t, "a", testfed.New(1, 3).Document)
+	a := newAccess(t, "a", fsmtest.New(1, 3).Document)
 	for i := range awaitedMax {
 		a.awaited[peer.ID(fmt.Sprint("stranger ", i))] = make(chan struct{})
 	}
@@ -422,7 +422,7 @@ func TestOnlySoManyStrangersAreWaitedFor(t *testing.T) {
 //test:e2e
 func TestStreamEndsWithTheRightToIt(t *testing.T) {
 	noLeaks(t)
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	server, client := newHost(t, fed.Nodes["a"][0]), newHost(t, fed.Nodes["a"][1])
 	connect(t, client, server)
 	var removed atomic.Bool
@@ -461,7 +461,7 @@ func TestSilentStrangersLeavePlacesForNodes(t *testing.T) {
 	srv := Serve(p.server, p.access, ProtocolJoin, (&joinServer{}).limits(), sameAgain)
 	closing(t, srv)
 	for i := range 16 {
-		h := newHost(t, testfed.Key(fmt.Sprint("silent-", i)))
+		h := newHost(t, fsmtest.Key(fmt.Sprint("silent-", i)))
 		connect(t, h, p.server)
 		for range 2 {
 			s, err := h.NewStream(t.Context(), p.server.ID(), ProtocolJoin)

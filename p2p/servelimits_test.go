@@ -12,8 +12,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func TestLimitsOfStreams(t *testing.T) {
@@ -111,10 +111,10 @@ type held struct {
 
 // TestNamingAnothersVotersTakesNoPlaces: region c also lists the voter of region b, and then opens as many streams as it can.
 func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
-	fed := testfed.New(3, 1)
+	fed := fsmtest.New(3, 1)
 	ofB, ofC := idOf(t, fed.Nodes["b"][0]), idOf(t, fed.Nodes["c"][0])
 	access := newAccessWith(t, AccessConfig{Region: "a", Foreign: func() map[peer.ID]ForeignVoter { return map[peer.ID]ForeignVoter{ofB: {Regions: []string{"c"}}} }}, fed.Document)
-	srv := ServeStream(newHost(t, testfed.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, PerRegionMax: 2}, nil)
+	srv := ServeStream(newHost(t, fsmtest.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, PerRegionMax: 2}, nil)
 	var leave []func()
 	got := ""
 	for _, p := range []peer.ID{ofC, ofC, ofC, ofB, ofB, ofB} {
@@ -140,12 +140,12 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 // TestManyRegionsLeaveRoom: a third of all regions open as many streams as they can. Each of the other regions can still open one.
 func TestManyRegionsLeaveRoom(t *testing.T) {
 	const regions, lying = 100, 33
-	fed, names := testfed.New(regions, 5), testfed.RegionNames(regions)
+	fed, names := fsmtest.New(regions, 5), fsmtest.RegionNames(regions)
 	access := NewAccess(AccessConfig{Region: names[0]})
 	if err := access.SetDocument(fed.Document); err != nil {
 		t.Fatal(err)
 	}
-	srv := ServeStream(newHost(t, testfed.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, RoomForAll: true}, nil)
+	srv := ServeStream(newHost(t, fsmtest.Key("server")), access, ProtocolEntries, Limits{PerPeerMax: 4, RoomForAll: true}, nil)
 	var leave []func()
 	takes := func(region string, voter int) bool {
 		_, done, ok := srv.admit(idOf(t, fed.Nodes[region][voter]), &held{})
@@ -201,7 +201,7 @@ func TestStrangersShareOneRate(t *testing.T) {
 	closing(t, srv)
 	busy := 0
 	for _, name := range []string{"mallory-1", "mallory-2", "mallory-3"} {
-		h := newHost(t, testfed.Key(name))
+		h := newHost(t, fsmtest.Key(name))
 		connect(t, h, p.server)
 		var out echo
 		if err := Call(t.Context(), h, p.server.ID(), ProtocolJoin, &echo{"x"}, &out); errors.Is(err, ErrBusy) {

@@ -5,14 +5,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // TestWhoStandsByReachesAFewRegions checks that standby voters want one connection to each of a few regions, and that these
 // differ between voters. Other voters want connections to all regions.
 func TestWhoStandsByReachesAFewRegions(t *testing.T) {
 	const regions = manyRegions + 2
-	fed := testfed.New(regions, 3)
+	fed := fsmtest.New(regions, 3)
 	reached := map[string]int{}
 	for name, nodes := range fed.Nodes {
 		for _, key := range nodes {

@@ -10,8 +10,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	ma "github.com/multiformats/go-multiaddr"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 type maddr = ma.Multiaddr
@@ -19,7 +19,7 @@ type maddr = ma.Multiaddr
 func TestStrangerLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		newHost := hostsInMemory(t)
-		fed := testfed.New(1, 3)
+		fed := fsmtest.New(1, 3)
 		server := newHost(fed.Nodes["a"][0])
 		access := newAccess(t, "a", fed.Document)
 		const within = 700 * time.Millisecond
@@ -30,22 +30,22 @@ func TestStrangerLimiter(t *testing.T) {
 		}
 		waiting := func() int { return len(limiter.strangers()) }
 
-		voter, member := newHost(fed.Nodes["a"][1]), newHost(testfed.Key("member"))
+		voter, member := newHost(fed.Nodes["a"][1]), newHost(fsmtest.Key("member"))
 		connect(t, voter, server)
 		connect(t, member, server)
 		check.Eventually(t, patience, "the member to be is a stranger", func() bool { return waiting() == 1 })
-		if _, err := access.Admit(member.ID(), invite(t, fed, "a", testfed.Key("member"))); err != nil {
+		if _, err := access.Admit(member.ID(), invite(t, fed, "a", fsmtest.Key("member"))); err != nil {
 			t.Fatal(err)
 		}
 		var strangers []host.Host
 		began := time.Now()
 		for i := range 2 {
-			h := newHost(testfed.Key(fmt.Sprint("stranger-", i)))
+			h := newHost(fsmtest.Key(fmt.Sprint("stranger-", i)))
 			connect(t, h, server)
 			strangers = append(strangers, h)
 		}
 		check.Eventually(t, patience, "two strangers wait", func() bool { return waiting() == 2 })
-		third := newHost(testfed.Key("stranger-2"))
+		third := newHost(fsmtest.Key("stranger-2"))
 		_ = third.Connect(t.Context(), addrInfo(server))
 		check.Eventually(t, patience, "a stranger too many is turned away", func() bool { return !connected(third) })
 		if d := time.Since(began); d < within && (!connected(strangers[0]) || !connected(strangers[1])) {
@@ -64,10 +64,10 @@ func TestStrangerLimiter(t *testing.T) {
 func TestStrangerLimiterFindsThoseWhoBecomeStrangers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		newHost := hostsInMemory(t)
-		fed := testfed.New(1, 1)
-		server, member := newHost(fed.Nodes["a"][0]), newHost(testfed.Key("member"))
+		fed := fsmtest.New(1, 1)
+		server, member := newHost(fed.Nodes["a"][0]), newHost(fsmtest.Key("member"))
 		access := newAccess(t, "a", fed.Document)
-		text := invite(t, fed, "a", testfed.Key("member"), func(inv *Invitation) { inv.ExpiresMillis = time.Now().Add(time.Second).UnixMilli() })
+		text := invite(t, fed, "a", fsmtest.Key("member"), func(inv *Invitation) { inv.ExpiresMillis = time.Now().Add(time.Second).UnixMilli() })
 		if _, err := access.Admit(member.ID(), text); err != nil {
 			t.Fatal(err)
 		}

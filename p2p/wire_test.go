@@ -12,7 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	ma "github.com/multiformats/go-multiaddr"
 
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // wire is a simulated network in virtual time.
@@ -31,9 +31,11 @@ type wire struct {
 }
 
 func newWire(self peer.ID) *wire {
-	return &wire{who: self, up: map[peer.ID]bool{}, dials: map[peer.ID][]time.Duration{}, began: time.Now(),
+	return &wire{
+		who: self, up: map[peer.ID]bool{}, dials: map[peer.ID][]time.Duration{}, began: time.Now(),
 		dial: func(peer.ID) error { return nil }, talk: func(peer.ID) (*joinResponse, error) { return &joinResponse{}, nil },
-		pong: func(context.Context, peer.ID) error { return nil }}
+		pong: func(context.Context, peer.ID) error { return nil },
+	}
 }
 
 func (w *wire) self() peer.ID         { return w.who }
@@ -93,7 +95,7 @@ func (w *wire) dialled(p peer.ID) []time.Duration {
 // the wire before the peer manager starts.
 func virtual(t *testing.T, prepare func(w *wire, k *PeerManager), test func(t *testing.T, k *PeerManager, w *wire, other peer.ID)) {
 	synctest.Test(t, func(t *testing.T) {
-		fed := testfed.New(1, 3)
+		fed := fsmtest.New(1, 3)
 		self, other, third := idOf(t, fed.Nodes["a"][0]), idOf(t, fed.Nodes["a"][1]), idOf(t, fed.Nodes["a"][2])
 		a := newAccessWith(t, AccessConfig{Region: "a", Raft: func() (RaftPeers, bool) {
 			return NewRaftPeers([]peer.ID{self, other}, nil), true

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/calllog"
@@ -23,7 +24,6 @@ import (
 	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/service/userdir"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // newDir returns a user's folder with a region. Its path is short enough for sockets.
@@ -40,7 +40,7 @@ func newDir(t *testing.T) userdir.Dir {
 		t.Fatal(err)
 	}
 	err = errors.Join(g.Configure(func(c *govern.Config) { c.Nodes = []string{dir.URL()} }),
-		testfed.New(1, 1, testfed.DefaultRules, testfed.Open).WriteHome(dir.Path(userdir.Region), "a", 0))
+		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).WriteHome(dir.Path(userdir.Region), "a", 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +131,7 @@ func TestAPartThatFailsStopsTheService(t *testing.T) {
 // join makes the user a member of a team whose region does not answer.
 func join(t *testing.T, dir userdir.Dir) {
 	t.Helper()
-	doc := testfed.New(1, 1).Document
+	doc := fsmtest.New(1, 1).Document
 	joined := &team.Team{Version: 1, Region: doc.Regions[0].Name, Document: doc.Canonical()}
 	if err := joined.Save(dir); err != nil {
 		t.Fatal(err)

@@ -8,9 +8,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/report"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Size of a crew. It grows with the workload, so that no agent uses up its quota.
@@ -24,7 +24,7 @@ type agentGroup struct {
 	world  *World
 	region string
 	draw   *rand.Rand
-	agents []*testfed.Sender
+	agents []*fsmtest.Sender
 
 	// Jobs that do not wait for an answer.
 	urgent   jobs // repeat a proof without an answer, or prepare an offender
@@ -190,15 +190,15 @@ func (c *agentGroup) signed(e *pci.Envelope, what purpose) *proof {
 	return &proof{raw: e.Canonical(), digest: e.Digest(), nonce: e.Nonce, signedMillis: c.world.wallMillis(), purpose: what}
 }
 
-func (c *agentGroup) sign(agent *testfed.Sender, what purpose, action string, data map[string]any, head string, change ...func(*pci.Draft)) *proof {
+func (c *agentGroup) sign(agent *fsmtest.Sender, what purpose, action string, data map[string]any, head string, change ...func(*pci.Draft)) *proof {
 	agent.NowMillis = c.world.wallMillis()
 	return c.signed(agent.Sign(action, data, head, change...), what)
 }
 
-func (c *agentGroup) register(agent *testfed.Sender) *proof {
+func (c *agentGroup) register(agent *fsmtest.Sender) *proof {
 	return c.signed(c.world.register(c.region, agent), purposeOther)
 }
 
-func (c *agentGroup) open(agent *testfed.Sender, id string) *proof {
+func (c *agentGroup) open(agent *fsmtest.Sender, id string) *proof {
 	return c.sign(agent, purposeOther, fsm.ActionSessionOpen, map[string]any{"region": c.region, "session": id}, "")
 }

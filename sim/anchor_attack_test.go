@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -104,8 +104,10 @@ func TestAParentReadsNothingWithItsChildsToken(t *testing.T) {
 		stolen := token.Load().(string)
 		_, err := wire.CheckReaderToken(stolen, "shop/a", time.Now())
 		child.must(err)
-		for _, path := range []string{"/v1/entries", "/v1/proofs/" + private + "/bundle", "/v1/proofs/" + private + "/texts", "/v1/sessions/s1/history",
-			"/v1/memories/" + private, "/v1/federation", "/v1/tree", "/v1/patterns", "/tile/entries/000"} {
+		for _, path := range []string{
+			"/v1/entries", "/v1/proofs/" + private + "/bundle", "/v1/proofs/" + private + "/texts", "/v1/sessions/s1/history",
+			"/v1/memories/" + private, "/v1/federation", "/v1/tree", "/v1/patterns", "/tile/entries/000",
+		} {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://node"+path, http.NoBody)
 			child.must(err)
 			r.Header.Set("Authorization", "Bearer "+stolen)

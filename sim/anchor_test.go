@@ -20,18 +20,18 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // linked is a federation whose nodes have a closed HTTP API, and anchor in region a of a parent.
@@ -60,7 +60,7 @@ func startLinked(t *testing.T, name string, parent *linked, interval time.Durati
 	closed, err := access.New(nil, nil)
 	l.must(err)
 	cfg.configure = func(n *Node, c *node.Config) {
-		c.HTTP, c.API = node.HTTPInMemory, api.Config{Access: closed, Readers: [][32]byte{testfed.Key("reader").Public()}}
+		c.HTTP, c.API = node.HTTPInMemory, api.Config{Access: closed, Readers: [][32]byte{fsmtest.Key("reader").Public()}}
 		if parent := l.parent; parent != nil && n.Votes {
 			c.Parent = anchor.Parent{Interval: interval, Transport: api.InMemory(parent.forChildren)}
 			for _, v := range parent.Voters("a") {
@@ -115,7 +115,7 @@ func (l *linked) forChildren(host string) http.Handler {
 // operate submits an action of the operator of region a.
 func (l *linked) operate(action string, data map[string]any) {
 	l.t.Helper()
-	l.byOperator("a", func(operator *testfed.Sender) {
+	l.byOperator("a", func(operator *fsmtest.Sender) {
 		l.must(l.submitOwn(l.t.Context(), "a", operator.Sign(action, data, "")))
 	})
 }
@@ -133,13 +133,15 @@ func (l *linked) client(n *Node, key pci.Signer) *client.Client {
 	l.t.Helper()
 	token, err := wire.ReaderToken(key, l.name+"/"+n.Region, time.Now().Add(time.Hour))
 	l.must(err)
-	c, err := client.New(client.Config{URLs: []string{"http://node"}, Token: token,
-		HTTPClient: &http.Client{Transport: api.InMemory(func(string) http.Handler { return n.Running().Handler() })}})
+	c, err := client.New(client.Config{
+		URLs: []string{"http://node"}, Token: token,
+		HTTPClient: &http.Client{Transport: api.InMemory(func(string) http.Handler { return n.Running().Handler() })},
+	})
 	l.must(err)
 	return c
 }
 
-func (l *linked) reader(n *Node) *client.Client { return l.client(n, testfed.Key("reader")) }
+func (l *linked) reader(n *Node) *client.Client { return l.client(n, fsmtest.Key("reader")) }
 
 func (l *linked) leader(region string) *Node {
 	l.t.Helper()
@@ -478,7 +480,7 @@ func TestARefusalIsLoggedOnceAndSaysWhatToDo(t *testing.T) {
 		}, "has removed the child"},
 		"fork": {func(parent, child *linked) {
 			child.registered()
-			thief := testfed.NewChild("shop", 2)
+			thief := fsmtest.NewChild("shop", 2)
 			thief.Federation = child.Fed
 			parent.must(parent.submitOwn(parent.t.Context(), "a", thief.Anchor("a", parent.Fed.Document, "a", time.Now().UnixMilli())))
 		}, "the ledger has forked"},
@@ -524,8 +526,10 @@ func TestAChildReadsOnlyItsOwnAnchors(t *testing.T) {
 		}
 		receipt, err := parent.reader(n).Receipt(t.Context(), private)
 		parent.must(err)
-		for what, q := range map[string]client.LinkQuery{"another entry": {Pending: []int64{*receipt.Index}}, "what it has": {Have: got.Anchor.Size},
-			"another region's anchor": {Pending: []int64{child.status("b").Anchor.Index}}} {
+		for what, q := range map[string]client.LinkQuery{
+			"another entry": {Pending: []int64{*receipt.Index}}, "what it has": {Have: got.Anchor.Size},
+			"another region's anchor": {Pending: []int64{child.status("b").Anchor.Index}},
+		} {
 			if q.Child, q.Region = "shop", "a"; q.Have == 0 && q.Pending[0] <= got.Anchor.Index {
 				t.Fatalf("%s is older than the anchor, so it tests nothing", what)
 			}

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/linear"
+	"github.com/bizra/bizra/sim/linear"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 

@@ -15,10 +15,10 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/memnet"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 var changeRegions = flag.Int("regions", 8, "how many regions TestFederationChanges begins with")
@@ -45,7 +45,7 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 			continue
 		}
 		var proof *pci.Envelope
-		w.byOperator(region, func(operator *testfed.Sender) {
+		w.byOperator(region, func(operator *fsmtest.Sender) {
 			operator.Follow(w.Fed.Document)
 			proof = operator.Sign(fsm.ActionFederationApprove, map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", digest)}, "")
 		})
@@ -85,13 +85,15 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 func (w *World) newcomer(name string) federation.Region {
 	version := w.Fed.Document.Version + 1
 	key := func(role string) *pci.PrivateKey {
-		return testfed.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, role, version)))
+		return fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, role, version)))
 	}
 	w.Fed.LogKeys[name], w.Fed.Cosign[name], w.Fed.Operators[name], w.Fed.Nodes[name] = key("log"), key("cosign"), key("operator"), []*pci.PrivateKey{key("node")}
 	node := federation.Key(key("node").Public())
 	delete(w.operators, name)
-	return federation.Region{Name: name, Generation: version, LogKey: key("log").Public(), CosignKey: key("cosign").Public(), Operators: []federation.Key{key("operator").Public()},
-		Voters: []federation.Voter{{Name: fmt.Sprintf("%s-%d", name, version), NodeKey: node, Addresses: []string{memnet.Address(node[:])}}}}
+	return federation.Region{
+		Name: name, Generation: version, LogKey: key("log").Public(), CosignKey: key("cosign").Public(), Operators: []federation.Key{key("operator").Public()},
+		Voters: []federation.Voter{{Name: fmt.Sprintf("%s-%d", name, version), NodeKey: node, Addresses: []string{memnet.Address(node[:])}}},
+	}
 }
 
 // newKeys gives a region in the next document new keys, and writes them into its node's home.
@@ -99,7 +101,7 @@ func (w *World) newKeys(t *testing.T, d *federation.Document, name string) {
 	t.Helper()
 	var keys [2]*pci.PrivateKey
 	for i, file := range []string{home.FileLogKey, home.FileCosignKey} {
-		keys[i] = testfed.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, file, d.Version)))
+		keys[i] = fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, file, d.Version)))
 		path := filepath.Join(w.regions[name][0].dir, home.KeyFile(file, d.Version))
 		if err := keys[i].Save(path); err != nil && !errors.Is(err, fs.ErrExist) {
 			t.Fatal(err)
@@ -280,7 +282,7 @@ func TestRegionReturnsAfterOthersLeft(t *testing.T) {
 // TestDocumentChangedBeforeTheStart: operators may change the document before any region runs. The regions then begin with a later version, and there are
 // no earlier votes that they must know before their first one.
 func TestDocumentChangedBeforeTheStart(t *testing.T) {
-	bubble(t, func(c *Config) { c.Change = testfed.Later(3) }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Change = fsmtest.Later(3) }, func(t *testing.T, w *World) {
 		for _, region := range w.Regions() {
 			w.attested(t, time.Minute, region, w.submit(t, region, 1))
 		}

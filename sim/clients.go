@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/linear"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/sim/linear"
 )
 
 const (
@@ -32,7 +32,7 @@ const (
 type sharedSessions struct {
 	world  *World
 	region string
-	agents []*testfed.Sender
+	agents []*fsmtest.Sender
 	busy   time.Duration // of each clientCycle
 	pause  time.Duration // between operations, on average
 
@@ -55,7 +55,7 @@ func (w *World) startClients(ctx context.Context, region string, duration time.D
 	}
 	for i := range clientsPerRegion {
 		a := w.Fed.Agent(fmt.Sprintf("client-%d-of-%s", i, region), 0)
-		a.Key = testfed.Key(fmt.Sprintf("%d %s", rng.Uint64(), a.AgentID))
+		a.Key = fsmtest.Key(fmt.Sprintf("%d %s", rng.Uint64(), a.AgentID))
 		c.agents = append(c.agents, a)
 	}
 	var all sync.WaitGroup

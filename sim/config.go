@@ -14,8 +14,8 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Limits.
@@ -145,8 +145,8 @@ func (c Config) nodes() int {
 }
 
 // federation returns the keys and the first document.
-func (c Config) federation(change ...func(*federation.Document)) *testfed.Federation {
-	return testfed.NewDrawn(c.keyLabel(""), c.Regions, c.Voters, append([]func(*federation.Document){testfed.Open, testfed.Lenient, setAddresses}, change...)...)
+func (c Config) federation(change ...func(*federation.Document)) *fsmtest.Federation {
+	return fsmtest.NewDrawn(c.keyLabel(""), c.Regions, c.Voters, append([]func(*federation.Document){fsmtest.Open, fsmtest.Lenient, setAddresses}, change...)...)
 }
 
 // keyLabel returns the label from which a key is derived.

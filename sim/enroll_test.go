@@ -19,11 +19,11 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func oneRegionWithAMember(c *Config) { c.Regions, c.Members = 1, 1 }
@@ -31,17 +31,21 @@ func oneRegionWithAMember(c *Config) { c.Regions, c.Members = 1, 1 }
 // token announces a join token in region a, and returns the options that use it.
 func (w *World) token(t *testing.T) enroll.Config {
 	t.Helper()
-	token, digest := testfed.Key("token"), w.Fed.Document.Digest()
+	token, digest := fsmtest.Key("token"), w.Fed.Document.Digest()
 	var proof *pci.Envelope
-	w.byOperator("a", func(operator *testfed.Sender) {
-		proof = operator.Sign(fsm.ActionMemberInvite, map[string]any{"region": "a", "token": fmt.Sprintf("%x", token.Public()),
-			"digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(enroll.MembershipDefault).UnixMilli()}, "")
+	w.byOperator("a", func(operator *fsmtest.Sender) {
+		proof = operator.Sign(fsm.ActionMemberInvite, map[string]any{
+			"region": "a", "token": fmt.Sprintf("%x", token.Public()),
+			"digest": fmt.Sprintf("%x", digest), "until": time.Now().Add(enroll.MembershipDefault).UnixMilli(),
+		}, "")
 	})
 	if err := w.submitOwn(t.Context(), "a", proof); err != nil {
 		t.Fatal(err)
 	}
-	return enroll.Config{Token: token, Pin: &digest, Log: slog.New(slog.DiscardHandler),
-		NewHost: func(cfg p2p.Config) (host.Host, error) { return w.net.NewHost(p2p.HostKey(cfg.Key)) }}
+	return enroll.Config{
+		Token: token, Pin: &digest, Log: slog.New(slog.DiscardHandler),
+		NewHost: func(cfg p2p.Config) (host.Host, error) { return w.net.NewHost(p2p.HostKey(cfg.Key)) },
+	}
 }
 
 func through(n *Node, cfg enroll.Config) enroll.Config {
@@ -171,7 +175,7 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
 		cfg, dir, voter := w.token(t), t.TempDir(), w.Voters("a")[0]
-		attacker, err := cfg.NewHost(p2p.Config{Key: testfed.Key("attacker")})
+		attacker, err := cfg.NewHost(p2p.Config{Key: fsmtest.Key("attacker")})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -181,8 +185,10 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 		peers, err := p2p.NewPeerManager(attacker, access, p2p.PeerManagerConfig{Logger: cfg.Log, Inviter: func(_ context.Context, from p2p.Applicant) (p2p.Invitation, error) {
 			stolen = from.Proof
 			key, err := p2p.NodeKey(from.ID)
-			return p2p.Invitation{Federation: w.Fed.Document.Name, Region: "a", Node: key, Role: p2p.RoleMember, ExpiresMillis: 1 << 45,
-				Operator: w.Fed.Operators["a"].Public(), Token: cfg.Token.Public()}, err
+			return p2p.Invitation{
+				Federation: w.Fed.Document.Name, Region: "a", Node: key, Role: p2p.RoleMember, ExpiresMillis: 1 << 45,
+				Operator: w.Fed.Operators["a"].Public(), Token: cfg.Token.Public(),
+			}, err
 		}})
 		if err != nil {
 			t.Fatal(err)
@@ -193,7 +199,7 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 		serve := func(d *federation.Document) error {
 			return errors.Join(access.SetDocument(d), enroll.Run(t.Context(), dir, tricked))
 		}
-		if err := serve(testfed.NewDrawn("false", 1, 1).Document); !errors.Is(err, p2p.ErrPin) || stolen != nil {
+		if err := serve(fsmtest.NewDrawn("false", 1, 1).Document); !errors.Is(err, p2p.ErrPin) || stolen != nil {
 			t.Fatalf("with another document: %v, and the attacker got %q", err, stolen)
 		}
 		if err := serve(w.Fed.Document); err != nil || stolen == nil || strings.Contains(string(stolen), fmt.Sprintf("%x", cfg.Token.Seed())) {

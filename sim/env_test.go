@@ -16,12 +16,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestPartsOfANode compares a simulated federation with one in [node.OSEnv], the environment of cmd/bizra. Voters must serve
@@ -115,7 +115,7 @@ func (l *listening) NewHost(cfg p2p.Config) (h host.Host, err error) {
 // startOnMachine starts two voters and a member, and returns a function that lists their parts.
 func startOnMachine(t *testing.T) func() map[string][]string {
 	t.Helper()
-	fed := testfed.New(2, 1)
+	fed := fsmtest.New(2, 1)
 	var join []string
 	var metrics []prometheus.Collector
 	start := func(region, name, role string, keys map[string]*pci.PrivateKey, more map[string][]byte) *listening {
@@ -147,7 +147,7 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 			ofVoter = g
 		}
 	}
-	key := testfed.Key("member")
+	key := fsmtest.Key("member")
 	inv, err := p2p.SignInvitation(p2p.Invitation{
 		Federation: fed.Document.Name, Region: "a", Node: key.Public(),
 		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),

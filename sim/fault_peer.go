@@ -15,12 +15,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sim/memnet"
-	"github.com/bizra/bizra/test/kit/rpcwire"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/sim/rpcwire"
 )
 
 // Attackers are members of their regions, with valid invitations. They run an ordinary node, send additional messages on its
@@ -43,8 +43,10 @@ func peerFaults() map[string]kind {
 		"oversized":     attackers("messages above the size limit", method{interval: time.Second, raw: oversized}),
 		"slow-drip":     attackers("a message that takes hours to arrive, byte by byte", method{interval: 500 * time.Millisecond, raw: drip}),
 		"sybil":         {what: "strangers, one for every four nodes, try to connect", everywhere: true, part: 0.25, begin: sybil},
-		"eclipse": {what: "attackers connect to one member and fill its mesh", target: Members, part: 0.5,
-			begin: method{interval: time.Second, drops: everything, rpcs: grab, surround: true}.attack},
+		"eclipse": {
+			what: "attackers connect to one member and fill its mesh", target: Members, part: 0.5,
+			begin: method{interval: time.Second, drops: everything, rpcs: grab, surround: true}.attack,
+		},
 	}
 }
 
@@ -230,7 +232,7 @@ func sybil(f *Fault, w *World) error {
 	}
 	all := w.All()
 	for i := range max(1, int(f.cfg.Part*float64(len(all)))) {
-		h, err := w.net.NewHost(p2p.HostKey(testfed.Key(fmt.Sprintf("stranger %d %d %d", f.cfg.Seed, i, f.number))))
+		h, err := w.net.NewHost(p2p.HostKey(fsmtest.Key(fmt.Sprintf("stranger %d %d %d", f.cfg.Seed, i, f.number))))
 		if err != nil {
 			return err
 		}

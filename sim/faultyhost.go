@@ -14,7 +14,7 @@ import (
 
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sim/memnet"
-	"github.com/bizra/bizra/test/kit/rpcwire"
+	"github.com/bizra/bizra/sim/rpcwire"
 )
 
 var errSilent = errors.New("sim: the region is silent")

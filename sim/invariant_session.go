@@ -10,7 +10,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/test/kit/linear"
+	"github.com/bizra/bizra/sim/linear"
 )
 
 // sessionCheckMax limits the search for a linearization of one session, in real time.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Attestation returns the attestation status of a running voter.
@@ -36,7 +36,7 @@ func (w *World) Regions() []string { return slices.Clone(w.names) }
 // markets can be used as [Config.Change]. It gives every region a market. Operators then have to register the agents.
 func markets(d *federation.Document) {
 	d.Constitution.Limits.OpenRegistration = false
-	testfed.Market(d)
+	fsmtest.Market(d)
 }
 
 // submitOwn submits a proof to a region's first voter, which must accept it.

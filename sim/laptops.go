@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/discover"
 	"github.com/bizra/bizra/p2p"
@@ -21,7 +22,6 @@ import (
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/sim/report"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -51,7 +51,7 @@ func (r *run) runLaptops(ctx context.Context) error {
 	r.update(func(p *Progress) { p.Phase, p.Planned = PhaseLaptops, time.Since(r.started)+3*time.Minute })
 	r.laptops = &report.Laptops{Laptops: w.cfg.Laptops, PeakConnections: map[string]int{}}
 	f := &fleet{world: w, region: w.names[0], result: r.laptops}
-	agents, proofs := make([]*testfed.Sender, w.cfg.Laptops), [][]byte{}
+	agents, proofs := make([]*fsmtest.Sender, w.cfg.Laptops), [][]byte{}
 	for i := range agents {
 		agents[i] = w.Fed.Agent(fmt.Sprintf("laptop-%d", i), 0)
 		proofs = append(proofs, w.register(f.region, agents[i]).Canonical())
@@ -111,7 +111,7 @@ func (f *fleet) watch(n *Node) (stop func()) {
 }
 
 // laptop connects as the service of a joined laptop does, and works until its second record is committed.
-func (f *fleet) laptop(ctx context.Context, agent *testfed.Sender, inOffice bool, second time.Duration) error {
+func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool, second time.Duration) error {
 	w := f.world
 	h, err := w.net.NewHost(p2p.HostKey(agent.Key))
 	if err != nil {
@@ -152,7 +152,7 @@ func (f *fleet) laptop(ctx context.Context, agent *testfed.Sender, inOffice bool
 // laptop has the loop of [govern.Governor.Drain], without an outbox on disk.
 type laptop struct {
 	*fleet
-	agent          *testfed.Sender
+	agent          *fsmtest.Sender
 	reader, writer *client.Client
 	pace           govern.Pace
 	refresh, read  time.Time // the next and the last reading of the rules

@@ -15,8 +15,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/sim/memnet"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Matrix holds the one-way latencies between places.
@@ -93,7 +93,7 @@ func NewPlacement(regions int, seed uint64) (*Placement, error) {
 	}
 	order := rand.New(rand.NewPCG(seed, uint64(regions))).Perm(len(m.Places)) //nolint:gosec // not a secret
 	p := &Placement{matrix: m, places: map[string]string{}}
-	for i, name := range testfed.RegionNames(regions) {
+	for i, name := range fsmtest.RegionNames(regions) {
 		p.places[name] = m.Places[order[i%len(order)]]
 	}
 	return p, nil

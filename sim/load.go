@@ -12,8 +12,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/sim/report"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -138,7 +138,7 @@ func (r *loadRun) prepare(ctx context.Context, k *work) (send func(context.Conte
 	if r.Children == 0 {
 		return k.submit, k.prepare(ctx)
 	}
-	w, children := k.world, make([]*testfed.Child, r.Children)
+	w, children := k.world, make([]*fsmtest.Child, r.Children)
 	crewOf := func(i int) *agentGroup { return k.agentGroups[i%len(children)%len(k.agentGroups)] }
 	anchor := func(i int) *proof {
 		c, child := crewOf(i), children[i%len(children)]
@@ -151,8 +151,8 @@ func (r *loadRun) prepare(ctx context.Context, k *work) (send func(context.Conte
 	first := map[*agentGroup][]*proof{}
 	for i := range children {
 		c := crewOf(i)
-		children[i] = testfed.NewChild(fmt.Sprintf("c%03d", i), r.ChildRegions)
-		w.byOperator(c.region, func(s *testfed.Sender) {
+		children[i] = fsmtest.NewChild(fmt.Sprintf("c%03d", i), r.ChildRegions)
+		w.byOperator(c.region, func(s *fsmtest.Sender) {
 			first[c] = append(first[c], c.signed(children[i].Register(s, c.region), purposeOther))
 		})
 	}

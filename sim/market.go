@@ -6,8 +6,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // markets reports whether a region has a market.
@@ -36,20 +36,20 @@ func (c *agentGroup) licensed() bool {
 }
 
 // pay signs the operator's payment to an agent's owner.
-func (c *agentGroup) pay(to *testfed.Sender, amount int64) (p *proof) {
-	c.world.byOperator(c.region, func(operator *testfed.Sender) {
+func (c *agentGroup) pay(to *fsmtest.Sender, amount int64) (p *proof) {
+	c.world.byOperator(c.region, func(operator *fsmtest.Sender) {
 		p = c.act(operator, fsm.ActionMarketPay, map[string]any{"to": "owner-of-" + to.AgentID, "amount_micro": amount})
 	})
 	return p
 }
 
 // act signs an action in the region's market.
-func (c *agentGroup) act(agent *testfed.Sender, action string, data map[string]any) *proof {
+func (c *agentGroup) act(agent *fsmtest.Sender, action string, data map[string]any) *proof {
 	data["region"] = c.region
 	return c.sign(agent, purposeTrade, action, data, "")
 }
 
-func (c *agentGroup) issue(agent *testfed.Sender, r market.Resource, units int, price int64) *proof {
+func (c *agentGroup) issue(agent *fsmtest.Sender, r market.Resource, units int, price int64) *proof {
 	return c.act(agent, fsm.ActionMarketIssue, map[string]any{"resource": r.String(), "quantity": units, "price_micro": price})
 }
 

@@ -16,13 +16,13 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // forge changes bytes slightly, in a random way.
@@ -59,7 +59,7 @@ func parsed(t *testing.T, d *federation.Document) *federation.Document {
 
 // TestForgedStatementsAreNotMemoised changes a valid message slightly, and checks that the memo verifies the changed message itself.
 func TestForgedStatementsAreNotMemoised(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	doc := parsed(t, fed.Document)
 	c := &checkpoint.Checkpoint{Origin: checkpoint.Origin(doc.Name, "a"), Size: 7, Document: doc.Version, DocumentDigest: doc.Digest()}
 	note, err := checkpoint.Sign(c, fed.LogKeys["a"])
@@ -131,7 +131,7 @@ type line struct {
 	seals   map[int]*fsm.Seal
 }
 
-func newLine(t *testing.T, fed *testfed.Federation, who string, proofs int) *line {
+func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *line {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
 	if err != nil {
@@ -187,7 +187,7 @@ func newLine(t *testing.T, fed *testfed.Federation, who string, proofs int) *lin
 
 // TestForgedEntriesAreNotMemoised does the same with ledger entries.
 func TestForgedEntriesAreNotMemoised(t *testing.T) {
-	entries := newLine(t, testfed.New(1, 1, testfed.Open, testfed.Lenient), "alice", 8).entries
+	entries := newLine(t, fsmtest.New(1, 1, fsmtest.Open, fsmtest.Lenient), "alice", 8).entries
 	dice, m := seeded(t), newMemo()
 	for range 2 {
 		if _, good, err := m.OpenEntries(entries, true); err != nil || good != len(entries) {
@@ -245,7 +245,7 @@ func (l *line) feed(dice *rand.Rand, c follow.Replica, to int) error {
 	return nil
 }
 
-func openBoth(t *testing.T, m *memo, fed *testfed.Federation, dirs ...string) (shared []follow.MirrorReplica, plain follow.MirrorReplica) {
+func openBoth(t *testing.T, m *memo, fed *fsmtest.Federation, dirs ...string) (shared []follow.MirrorReplica, plain follow.MirrorReplica) {
 	t.Helper()
 	cfg := fsm.Config{Region: "a", Own: fed.Document}
 	for _, dir := range dirs {
@@ -299,7 +299,7 @@ func sameState(t *testing.T, one, other follow.MirrorReplica) {
 // TestARefusedBatchChangesNoMirror checks that a shared copy, like a real one, applies all of a batch or nothing. The
 // follower relies on that when it looks for the bad entry, and would otherwise blame a good one.
 func TestARefusedBatchChangesNoMirror(t *testing.T) {
-	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
+	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	history := newLine(t, fed, "alice", 5)
 
@@ -331,7 +331,7 @@ func TestARefusedBatchChangesNoMirror(t *testing.T) {
 // TestMirrorsThatShareAreTheSame compares copies that share their computations with one that does not. They receive different
 // batches, and some are far behind.
 func TestMirrorsThatShareAreTheSame(t *testing.T) {
-	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
+	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	l, dice, m := newLine(t, fed, "alice", 40), seeded(t), newMemo()
 	copies, plain := openBoth(t, m, fed, "one", "two", "three", "late")
@@ -363,7 +363,7 @@ func TestMirrorsThatShareAreTheSame(t *testing.T) {
 // TestMembersThatShareAreTheSame compares members that share a state with one that does not. They receive certificates at
 // different times. Refused input must change nothing.
 func TestMembersThatShareAreTheSame(t *testing.T) {
-	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
+	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	l, dice, m := newLine(t, fed, "alice", 40), seeded(t), newMemo()
 	cfg := fsm.Config{Region: "a", Own: fed.Document}
@@ -439,7 +439,7 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 // TestForgedHistoriesAreNotMemoised feeds forged entries and seals to a copy. It must refuse everything that a copy without
 // a memo refuses, whatever the other copies have executed. Its own entries must not reach the others.
 func TestForgedHistoriesAreNotMemoised(t *testing.T) {
-	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
+	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	l, fork := newLine(t, fed, "alice", 20), newLine(t, fed, "bob", 20)
 	dice, m := seeded(t), newMemo()
@@ -530,16 +530,16 @@ func TestForgedHistoriesAreNotMemoised(t *testing.T) {
 
 // TestForgedInvitationsAndSignaturesAreNotMemoised does the same with invitations and signatures.
 func TestForgedInvitationsAndSignaturesAreNotMemoised(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	doc := parsed(t, fed.Document)
-	node := testfed.Key("member")
+	node := fsmtest.Key("member")
 	inv, err := p2p.SignInvitation(p2p.Invitation{Federation: doc.Name, Region: "a", Node: node.Public(), ExpiresMillis: 1 << 40}, fed.Operators["a"])
 	if err != nil {
 		t.Fatal(err)
 	}
 	text := inv.Canonical()
 	message := []byte("bizra-heartbeat: here")
-	signature := testfed.Sign(node, message)
+	signature := fsmtest.Sign(node, message)
 	dice, m := seeded(t), newMemo()
 	refused := 0
 	for range 2 {
@@ -587,7 +587,7 @@ func TestForgedInvitationsAndSignaturesAreNotMemoised(t *testing.T) {
 }
 
 func TestForgedPatternsAreNotMemoised(t *testing.T) {
-	agent := testfed.New(1, 1).Agent("alice", 1_772_452_800_000)
+	agent := fsmtest.New(1, 1).Agent("alice", 1_772_452_800_000)
 	elevated := pattern.Pattern{Region: "a", Name: "genuine", Statement: "It is signed.", Observations: 1}
 	genuine := agent.Sign(pattern.Action, elevated.Data(), "").Canonical()
 
@@ -614,7 +614,7 @@ func TestForgedPatternsAreNotMemoised(t *testing.T) {
 
 // TestTheAuditSkipsOnlyTheSameMemory gives the audit two copies of a ledger, and a forged one of the same size.
 func TestTheAuditSkipsOnlyTheSameMemory(t *testing.T) {
-	fed := testfed.New(4, 1, testfed.Open, testfed.Lenient)
+	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	genuine := newLine(t, fed, "alice", 3)
 	forged := newLine(t, fed, "mallory", 3)

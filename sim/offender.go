@@ -9,10 +9,10 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Gates that need special care.
@@ -90,7 +90,7 @@ const (
 type offender struct {
 	*agentGroup
 	number             int
-	agent              *testfed.Sender
+	agent              *fsmtest.Sender
 	stage              int // of its preparation
 	head               string
 	offences, measured int
@@ -123,7 +123,7 @@ func (o *offender) next() *proof {
 	case stageOpen:
 		return o.open(o.agent, o.agent.AgentID)
 	default:
-		return o.sign(o.agent, purposeStep, fsm.ActionSessionTransition, testfed.Transition(o.agent.AgentID, session.Active.String()), o.head)
+		return o.sign(o.agent, purposeStep, fsm.ActionSessionTransition, fsmtest.Transition(o.agent.AgentID, session.Active.String()), o.head)
 	}
 }
 
@@ -154,7 +154,7 @@ func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 
 // step signs a step into computing. Without other members and changes, it would pass every gate.
 func (o *offender) step(members map[string]any, change ...func(*pci.Draft)) *proof {
-	data := testfed.Transition(o.agent.AgentID, session.Computing.String())
+	data := fsmtest.Transition(o.agent.AgentID, session.Computing.String())
 	maps.Copy(data, members)
 	return o.sign(o.agent, purposeStep, fsm.ActionSessionTransition, data, o.head, change...)
 }

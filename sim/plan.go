@@ -11,7 +11,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // Limits and defaults of a plan.
@@ -114,7 +114,7 @@ func (p Plan) validate() error {
 		if f.From < 0 || f.Until != 0 && f.Until < f.From {
 			return fmt.Errorf("sim: fault %s cannot last from %v to %v", f.Fault.Name(), f.From, f.Until)
 		}
-		if err := f.Fault.checkRegions(testfed.RegionNames(p.Config.Regions)); err != nil {
+		if err := f.Fault.checkRegions(fsmtest.RegionNames(p.Config.Regions)); err != nil {
 			return err
 		}
 	}
@@ -154,7 +154,7 @@ func (p Plan) sealInterval(number int) time.Duration {
 
 // isVictim reports whether a fault asks for a region by name or position.
 func (p Plan) isVictim(number int) bool {
-	all := testfed.RegionNames(p.Config.Regions)
+	all := fsmtest.RegionNames(p.Config.Regions)
 	return slices.ContainsFunc(p.Faults, func(f Planned) bool {
 		return slices.Contains(f.Fault.fixedRegions(all), all[number])
 	})

@@ -7,10 +7,10 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // session returns a session that can take its next step. It begins a new one if all others wait for an answer.
@@ -53,7 +53,7 @@ func toolCalls() []toolCall {
 
 // data returns payload.data of the step into computing.
 func (t toolCall) data(id string) map[string]any {
-	return testfed.Transition(id, session.Computing.String(), "operation", t.operation, "operation_type", t.kind, "intent", "work on the task",
+	return fsmtest.Transition(id, session.Computing.String(), "operation", t.operation, "operation_type", t.kind, "intent", "work on the task",
 		"task", t.task, "input", t.input, "effects", []any{map[string]any{"does": t.does, "what": t.what, "where": t.where}})
 }
 
@@ -61,7 +61,7 @@ func (t toolCall) data(id string) map[string]any {
 // budget. The step after it spends a part of that. The agent signs steps ahead with the chain of the Go SDK, which also adds data.via.
 type agentSession struct {
 	*agentGroup
-	agent *testfed.Sender
+	agent *fsmtest.Sender
 	id    string
 	steps []session.State // not accepted yet; Init opens the session
 	chain client.Chain[*proof]
@@ -101,7 +101,7 @@ func (s *agentSession) pending() (all []*proof) {
 
 // step returns the step into a state.
 func (s *agentSession) step(to session.State) (what purpose, action string, data map[string]any) {
-	what, data = purposeStep, testfed.Transition(s.id, to.String())
+	what, data = purposeStep, fsmtest.Transition(s.id, to.String())
 	switch to {
 	case session.Init:
 		return purposeOther, fsm.ActionSessionOpen, map[string]any{"region": s.region, "session": s.id}

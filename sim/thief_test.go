@@ -16,10 +16,10 @@ import (
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // removeAndSteal removes a founding voter. Its thief then serves the true ledger as the voter had it, and says that it is current. The thief
@@ -28,7 +28,7 @@ func (w *World) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 	t.Helper()
 	honest := w.Voters(thief.Region)[(thief.Index+1)%w.cfg.Voters]
 	var proof *pci.Envelope
-	w.byOperator(thief.Region, func(o *testfed.Sender) {
+	w.byOperator(thief.Region, func(o *fsmtest.Sender) {
 		proof = o.Sign(fsm.ActionRegionVoter, map[string]any{"region": thief.Region, "op": "remove", "node": federation.Key(thief.key.Public()).String()}, "")
 	})
 	if err := refusal(honest.submit(t.Context(), proof.Canonical())); err != nil {

@@ -13,16 +13,16 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/report"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Limits of a tree.
@@ -56,7 +56,7 @@ type branch struct {
 	parent *branch
 	under  string // the parent's region
 
-	fed     *testfed.Federation
+	fed     *fsmtest.Federation
 	ready   *work                 // prepared, but not begun
 	record  *leafRecord           // of a leaf that is replayed
 	anchors map[string][]anchored // by region
@@ -76,7 +76,7 @@ func (p Plan) layout() (all []*branch) {
 		all = append(all, &branch{run: newRun(own, nil), name: name, depth: depth, alive: p.Tree.Out == "", anchors: map[string][]anchored{}, scanned: map[string]int64{}})
 		return all[len(all)-1]
 	}
-	root, regions := add("root", 1, p.Tree.ParentRegions, parentNodes), testfed.RegionNames(p.Tree.ParentRegions)
+	root, regions := add("root", 1, p.Tree.ParentRegions, parentNodes), fsmtest.RegionNames(p.Tree.ParentRegions)
 	for i := range middles {
 		b := add(fmt.Sprint("middle-", i), 2, p.Tree.ParentRegions, parentNodes)
 		b.parent, b.under = root, regions[i%len(regions)]
@@ -287,7 +287,7 @@ func (b *branch) register(ctx context.Context) error {
 		return err
 	}
 	var proof *pci.Envelope
-	b.parent.world.byOperator(b.under, func(operator *testfed.Sender) { proof = operator.Sign(fsm.ActionChildRegister, data, "") })
+	b.parent.world.byOperator(b.under, func(operator *fsmtest.Sender) { proof = operator.Sign(fsm.ActionChildRegister, data, "") })
 	return refusal(b.parent.world.Voters(b.under)[0].submit(ctx, proof.Canonical()))
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Names of the invariants of a tree.
@@ -219,7 +219,7 @@ func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
 }
 
 // sendAnchor submits an anchor with the cosign key of a region, past the region's nodes.
-func (b *branch) sendAnchor(ctx context.Context, from *testfed.Child, region string, note []byte, proof []ledger.Hash) (submit.Decided, error) {
+func (b *branch) sendAnchor(ctx context.Context, from *fsmtest.Child, region string, note []byte, proof []ledger.Hash) (submit.Decided, error) {
 	w := b.parent.world
 	signed := from.Sender(region, w.Fed.Document, w.wallMillis()).Sign(fsm.ActionChildAnchor, fsm.AnchorData(b.under, b.name, note, proof), "")
 	return w.Voters(b.under)[0].submit(ctx, signed.Canonical())
@@ -235,7 +235,7 @@ func (t *tree) forkLeaf(ctx context.Context, p *invariantBase, b *branch) error 
 		return err
 	}
 	region := b.world.names[max(0, slices.IndexFunc(b.world.names, whole))]
-	size, thief := b.world.Auditor.ledgerSize(region), testfed.AsChild(b.name, b.fed)
+	size, thief := b.world.Auditor.ledgerSize(region), fsmtest.AsChild(b.name, b.fed)
 	for i := range size {
 		in, err := hop{b, region, i, size}.include()
 		if err != nil {

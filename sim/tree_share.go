@@ -17,11 +17,11 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sim/report"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -176,7 +176,7 @@ func (b *branch) replay(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for i, region := range regions {
 		wg.Go(func() {
-			keys := testfed.AsChild(b.name, b.fed)
+			keys := fsmtest.AsChild(b.name, b.fed)
 			for _, c := range b.record.Regions[region].Certificates {
 				errs[i] = cmp.Or(errs[i], periodic.Sleep(ctx, time.Until(b.started.Add(c.At))), refusal(b.sendAnchor(ctx, keys, region, []byte(c.Note), c.Proof)))
 			}

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/sim/report"
-	"github.com/bizra/bizra/test/kit/proc"
 )
 
 // used is the cost of a run on this machine.
@@ -85,6 +85,8 @@ func peakMemory() int64 {
 
 // machine describes this machine.
 func machine() report.Machine {
-	return report.Machine{CPUs: runtime.GOMAXPROCS(0), Model: proc.Field("cpuinfo", "model name"), Memory: proc.Bytes("meminfo", "MemTotal"),
-		Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
+	return report.Machine{
+		CPUs: runtime.GOMAXPROCS(0), Model: proc.Field("cpuinfo", "model name"), Memory: proc.Bytes("meminfo", "MemTotal"),
+		Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH,
+	}
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const invitationTime = 100 * 365 * 24 * time.Hour
@@ -82,7 +82,7 @@ func refusal(o submit.Decided, err error) error {
 }
 
 // agent returns the agent that signs the proofs of [World.Submit] in a region.
-func (w *World) agent(region string) *testfed.Sender {
+func (w *World) agent(region string) *fsmtest.Sender {
 	if w.agents[region] == nil {
 		w.agents[region] = w.newAgent("agent-of-" + region)
 	}
@@ -90,20 +90,20 @@ func (w *World) agent(region string) *testfed.Sender {
 }
 
 // newAgent returns an agent whose key depends on the seed.
-func (w *World) newAgent(id string) *testfed.Sender {
+func (w *World) newAgent(id string) *fsmtest.Sender {
 	agent := w.Fed.Agent(id, 0)
-	agent.Key = testfed.Key(w.cfg.keyLabel(id))
+	agent.Key = fsmtest.Key(w.cfg.keyLabel(id))
 	return agent
 }
 
 // register signs the operator's proof that registers an agent.
-func (w *World) register(region string, agent *testfed.Sender) (proof *pci.Envelope) {
-	w.byOperator(region, func(operator *testfed.Sender) { proof = operator.Register(region, agent) })
+func (w *World) register(region string, agent *fsmtest.Sender) (proof *pci.Envelope) {
+	w.byOperator(region, func(operator *fsmtest.Sender) { proof = operator.Register(region, agent) })
 	return proof
 }
 
 // byOperator calls sign with a region's operator. It allows one call at a time, because every proof needs a new nonce.
-func (w *World) byOperator(region string, sign func(*testfed.Sender)) {
+func (w *World) byOperator(region string, sign func(*fsmtest.Sender)) {
 	w.operatorsMu.Lock()
 	defer w.operatorsMu.Unlock()
 	operator := w.operators[region]

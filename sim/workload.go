@@ -11,10 +11,10 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/report"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -31,8 +31,8 @@ const (
 
 // governed gives a federation the default constitution, and each region a market.
 func governed(d *federation.Document) {
-	testfed.DefaultRules(d)
-	testfed.Market(d)
+	fsmtest.DefaultRules(d)
+	fsmtest.Market(d)
 }
 
 // work runs the workload.

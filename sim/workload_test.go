@@ -7,9 +7,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/sim/report"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // twoRegions returns the cheapest plan in which proofs are attested: the first of two regions receives them for two seconds.
@@ -70,10 +70,12 @@ func TestWrongGatesAreFound(t *testing.T) {
 		invariant, want string
 	}{
 		"no rules": {func(c *constitution.Constitution) { c.Rules = nil }, InvariantBad, "a proof that the gate rules must refuse"},
-		"no least SNR": {func(c *constitution.Constitution) { c.Thresholds.SNRMin = 0.5 }, InvariantBad,
-			"the gate fate of a refused a proof that only the gate snr must refuse"},
+		"no least SNR": {
+			func(c *constitution.Constitution) { c.Thresholds.SNRMin = 0.5 }, InvariantBad,
+			"the gate fate of a refused a proof that only the gate snr must refuse",
+		},
 		"a rule against reading": {func(c *constitution.Constitution) {
-			c.Rules = append(c.Rules, testfed.Constitution("{version: 3, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
+			c.Rules = append(c.Rules, fsmtest.Constitution("{version: 3, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
 		}, InvariantValid, "the gate rules of a refused a valid proof"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -97,8 +99,10 @@ func TestTimeIsNoViolation(t *testing.T) {
 		shows func(report.Proofs) bool
 	}{
 		"a clock that is far behind": {"{kind: clock-skew, named: [a], delay: -10m, at: 1s, for: 10s}", func(p report.Proofs) bool { return p.Failed > 0 }},
-		"a day that goes by": {"{kind: leap, at: 1s, for: 50ms, every: 100ms, times: 26}",
-			func(p report.Proofs) bool { return p.Licensed > 0 && p.Licensed < p.Sessions }},
+		"a day that goes by": {
+			"{kind: leap, at: 1s, for: 50ms, every: 100ms, times: 26}",
+			func(p report.Proofs) bool { return p.Licensed > 0 && p.Licensed < p.Sessions },
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := ReadScenario(strings.NewReader("small: {regions: 2, voters: 1, turns: 1, rate: 20, duration: 18s}\nfaults: ["+c.fault+"]"), name)

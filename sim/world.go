@@ -16,17 +16,17 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/memnet"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // World is a running federation inside a synctest bubble. Only one goroutine may use it at a time.
 type World struct {
-	Fed     *testfed.Federation
+	Fed     *fsmtest.Federation
 	Auditor *Auditor
 
 	cfg     Config
@@ -36,7 +36,7 @@ type World struct {
 	names   []string                   // of the regions, in the order of the document
 	regions map[string][]*Node         // voters first
 	byID    sync.Map                   // peer.ID to *Node; regions can join while the others run
-	agents  map[string]*testfed.Sender // by region
+	agents  map[string]*fsmtest.Sender // by region
 	proofs  int
 	leapt   atomic.Int64 // nanoseconds by which all wall clocks have leapt forward
 
@@ -48,7 +48,7 @@ type World struct {
 	documents   map[int64]*federation.Document // every version
 
 	operatorsMu sync.Mutex
-	operators   map[string]*testfed.Sender // by region
+	operators   map[string]*fsmtest.Sender // by region
 }
 
 // New creates a world and starts its nodes. When it returns, every region is founded and every node is ready.
@@ -59,7 +59,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 	}
 	w = &World{
 		cfg: cfg, memo: newMemo(), metrics: instrument.NewShared(), regions: make(map[string][]*Node),
-		agents: make(map[string]*testfed.Sender), operators: make(map[string]*testfed.Sender),
+		agents: make(map[string]*fsmtest.Sender), operators: make(map[string]*fsmtest.Sender),
 		partitions: make(map[string]func(from, to *Node) bool), impairments: make(map[string]impairmentRule),
 	}
 	w.Fed = cfg.federation(cfg.Change)
@@ -83,7 +83,7 @@ func New(ctx context.Context, cfg Config) (w *World, err error) {
 			}
 		}
 		for i := range cfg.members(number) {
-			k := testfed.Key(cfg.keyLabel(fmt.Sprintf("%s-member-%d", r.Name, i)))
+			k := fsmtest.Key(cfg.keyLabel(fmt.Sprintf("%s-member-%d", r.Name, i)))
 			if err := w.add(r.Name, cfg.Voters+i, false, k); err != nil {
 				return w, err
 			}

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/service/hook/relay"
 )
 
@@ -34,7 +35,7 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 		return block(errOut, fmt.Errorf("the event could not be read: %w", err))
 	}
 	if home == "" {
-		home, err = relay.HookHome(cli)
+		home, err = userhome.ForHook(cli)
 	}
 	if err == nil && len(event) <= relay.EventBytesMax {
 		if a, err := relay.Ask(home, relay.ThisProcess(cli), event); err == nil {

@@ -7,13 +7,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sim"
 )
 
 // swarmCommand returns the command that repeats the random run with this seed.
 func (s *settings) swarmCommand(seed uint64) string {
-	command := fmt.Sprintf("%s --swarm --seed %d", words.Shell(os.Args[0]), seed)
+	command := fmt.Sprintf("%s --swarm --seed %d", format.Shell(os.Args[0]), seed)
 	if !s.memo {
 		command += " --memo=false"
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 func newAgentCommand() *cobra.Command {
@@ -24,10 +24,12 @@ func newAgentCommand() *cobra.Command {
 }
 
 func newAgentRegisterCommand() *cobra.Command {
-	c := &cobra.Command{Use: "register --agent ID=KEY --owner OWNER --operator-key FILE", Short: "Register agents, so that the region accepts their proofs", Args: takes(),
+	c := &cobra.Command{
+		Use: "register --agent ID=KEY --owner OWNER --operator-key FILE", Short: "Register agents, so that the region accepts their proofs", Args: takes(),
 		Example: `  bizra agent register --operator-key operators/eu.key --owner acme --agent builder=builder.key
   bizra agent register --operator-key operators/eu.key --owner ada --agent ada-laptop=9d61b19d… --agent ada-laptop.claude-code=d75a9801…`,
-		RunE: onNode(runAgentRegister)}
+		RunE: onNode(runAgentRegister),
+	}
 	addOperatorFlags(c)
 	neededFlag(c, "owner", "who is responsible for the agents; owners hold licences", "name who is responsible for the agent")
 	restrict(c, "agent-type", c.Flags().String("agent-type", pci.AgentPAT, "type of the agents: PAT or SAT"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
@@ -87,18 +89,21 @@ func agentsToRegister(cmd *cobra.Command) ([]operate.Agent, error) {
 }
 
 func newAgentRevokeCommand() *cobra.Command {
-	c := &cobra.Command{Use: "revoke AGENT --operator-key FILE", Short: "Revoke an agent, so that the region refuses its proofs", Args: takes("an agent_id"),
+	c := &cobra.Command{
+		Use: "revoke AGENT --operator-key FILE", Short: "Revoke an agent, so that the region refuses its proofs", Args: takes("an agent_id"),
 		Example: "  bizra agent revoke builder --operator-key operators/eu.key --reason 'key lost'",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			return asOperator(cmd, c, operate.RevokeAgent(args[0], textFlag(cmd, "reason")), "agent %s is revoked", args[0])
-		})}
+		}),
+	}
 	addOperatorFlags(c)
 	c.Flags().String("reason", "", "reason for the revocation")
 	return c
 }
 
 func newAgentListCommand() *cobra.Command {
-	c := &cobra.Command{Use: "list", Short: "List the agents of a region", Args: takes(), Example: "  bizra agent list --json",
+	c := &cobra.Command{
+		Use: "list", Short: "List the agents of a region", Args: takes(), Example: "  bizra agent list --json",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Agents, error) {
 			all := &client.Agents{Agents: []client.Agent{}}
 			return all, eachPage(cmd, textFlag(cmd, "after"), func(after string, limit int) (string, error) {
@@ -109,9 +114,10 @@ func newAgentListCommand() *cobra.Command {
 		}, func(w io.Writer, all *client.Agents) {
 			fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tREVOKED\tPUBLIC KEY")
 			for _, a := range all.Agents {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", a.AgentID, a.AgentType, a.Owner, words.LogTime(a.Registered.String()), revoked(&a), a.PublicKey)
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", a.AgentID, a.AgentType, a.Owner, describe.LogTime(a.Registered.String()), revoked(&a), a.PublicKey)
 			}
-		})}
+		}),
+	}
 	readFlags(c)
 	addPageFlags(c)
 	c.Flags().String("after", "", "start after this agent_id")
@@ -119,19 +125,21 @@ func newAgentListCommand() *cobra.Command {
 }
 
 func newAgentShowCommand() *cobra.Command {
-	return readFlags(&cobra.Command{Use: "show AGENT", Short: "Show an agent's registration, record and limits", Args: takes("an agent_id"), Example: "  bizra agent show alice",
+	return readFlags(&cobra.Command{
+		Use: "show AGENT", Short: "Show an agent's registration, record and limits", Args: takes("an agent_id"), Example: "  bizra agent show alice",
 		Long: `show prints an agent's registration, the results of its proofs, its limits, and whether the region throttles or mutes it.
 All values are as of the time of the region's last entry.`,
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.AgentRecord, error) {
 			a, err := c.Agent(cmd.Context(), args[0])
 			return a, ifNotFound(err, "the region has no agent %q: `bizra agent list` shows the registered agents", args[0])
-		}, printAgent)})
+		}, printAgent),
+	})
 }
 
 func printAgent(w io.Writer, a *client.AgentRecord) {
 	fmt.Fprintf(w, "agent\t%s (%s) of %s\n", a.AgentID, a.AgentType, a.Owner)
 	fmt.Fprintf(w, "public key\t%s\n", a.PublicKey)
-	fmt.Fprintf(w, "registered\t%s, revoked %s\n", words.LogTime(a.Registered.String()), revoked(&a.Agent))
+	fmt.Fprintf(w, "registered\t%s, revoked %s\n", describe.LogTime(a.Registered.String()), revoked(&a.Agent))
 	if a.Approver {
 		fmt.Fprintf(w, "approver\tof other agents of %s\n", a.Owner)
 	}
@@ -142,7 +150,7 @@ func printAgent(w io.Writer, a *client.AgentRecord) {
 	fmt.Fprintf(w, "reputation\t%.4f\n", a.Reputation)
 	breaker := a.Breaker.String()
 	if a.DecidedAt != 0 {
-		breaker += ", decided at " + words.LogTime(a.DecidedAt.String())
+		breaker += ", decided at " + describe.LogTime(a.DecidedAt.String())
 	}
 	fmt.Fprintf(w, "breaker\t%s\n", breaker)
 	shared := ""
@@ -154,11 +162,11 @@ func printAgent(w io.Writer, a *client.AgentRecord) {
 		fmt.Fprintf(w, "restricted\tuntil %s\n", a.Until)
 	}
 	for _, machine := range a.Machines {
-		heard := words.LogTime(machine.HeardAt.String())
+		heard := describe.LogTime(machine.HeardAt.String())
 		fmt.Fprintf(w, "machine\t%s: records up to number %d, the last at %s\n", machine.Machine, machine.Highest, heard)
 		printGaps(w, &machine)
 	}
-	fmt.Fprintf(w, "as of\t%s\n", words.LogTime(a.LogTime.String()))
+	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(a.LogTime.String()))
 }
 
 // printGaps prints a line for each range of records that the region has not received from a machine.
@@ -172,7 +180,7 @@ func printGaps(w io.Writer, machine *client.Numbering) {
 			missing = fmt.Sprintf("it began to count anew, so records from %d on may be missing", gap.First)
 		}
 
-		since := words.LogTime(gap.Since.String())
+		since := describe.LogTime(gap.Since.String())
 		fmt.Fprintf(w, "GAP\t%s on machine %s: %s, since %s\n", visible(machine.AgentID), machine.Machine, missing, since)
 	}
 }
@@ -181,7 +189,7 @@ func revoked(a *client.Agent) string {
 	if a.Revoked == 0 {
 		return "-"
 	}
-	return words.LogTime(a.Revoked.String())
+	return describe.LogTime(a.Revoked.String())
 }
 
 func quotaText(q client.Quota) string {

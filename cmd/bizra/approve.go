@@ -11,8 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/localapi"
 	"github.com/bizra/bizra/service/userdir"
@@ -65,7 +66,7 @@ func listStandingApprovals(cmd *cobra.Command, h *govern.Governor) error {
 	return show(cmd, all, func(w io.Writer) {
 		fmt.Fprintln(w, "ID\tRULE\tPROJECT\tAGENT\tENTRY")
 		for _, s := range all {
-			fmt.Fprintf(w, "%.*s\t%s\t%s\t%s\t%d\n", govern.StandingIDDigits, s.ID, s.Rule, cmp.Or(visible(words.Tilde(s.Project)), "(changed or unknown)"), s.AgentID, s.Granted)
+			fmt.Fprintf(w, "%.*s\t%s\t%s\t%s\t%d\n", govern.StandingIDDigits, s.ID, s.Rule, cmp.Or(visible(format.Tilde(s.Project)), "(changed or unknown)"), s.AgentID, s.Granted)
 		}
 		fmt.Fprintln(w, "`bizra approve --end ID` ends one.")
 	})
@@ -157,7 +158,7 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 		if err := h.Refuse(cmd.Context(), w); err != nil {
 			return err
 		}
-		return showf(cmd, w, "stopped: %s in %s\n", visible(w.Command()), visible(words.Tilde(w.Folder)))
+		return showf(cmd, w, "stopped: %s in %s\n", visible(w.Command()), visible(format.Tilde(w.Folder)))
 	}
 	limit := durationFlag(cmd, "for")
 	err = localapi.Approve(cmd.Context(), h, w, s, limit, userAgent(), func() (pci.Signer, error) {
@@ -167,7 +168,7 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 			}
 		}
 		if s != nil {
-			fmt.Fprintf(cmd.ErrOrStderr(), "project  %s\nalways   EVERY call there runs without a question by the rule %s: %s\n", visible(words.Tilde(s.Project)), s.Rule, visible(s.Message))
+			fmt.Fprintf(cmd.ErrOrStderr(), "project  %s\nalways   EVERY call there runs without a question by the rule %s: %s\n", visible(format.Tilde(s.Project)), s.Rule, visible(s.Message))
 		}
 		if s != nil && s.ToolVersion != "" {
 			fmt.Fprintf(cmd.ErrOrStderr(), "only     for the tool %s, until its declaration or definition changes\n", visible(w.Tool))
@@ -179,9 +180,9 @@ func runApprove(cmd *cobra.Command, h *govern.Governor, args []string) error {
 		return err
 	}
 	if s != nil {
-		return showf(cmd, s, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n", s.Rule, visible(words.Tilde(s.Project)), govern.StandingIDDigits, s.ID)
+		return showf(cmd, s, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n", s.Rule, visible(format.Tilde(s.Project)), govern.StandingIDDigits, s.ID)
 	}
-	return showf(cmd, w, "%s: %s in %s\nThe agent can repeat the call now.\n", stateOf(h, w), visible(w.Command()), visible(words.Tilde(w.Folder)))
+	return showf(cmd, w, "%s: %s in %s\nThe agent can repeat the call now.\n", stateOf(h, w), visible(w.Command()), visible(format.Tilde(w.Folder)))
 }
 
 const (
@@ -207,7 +208,7 @@ func describeWaiting(out io.Writer, c *govern.ApprovalRequest) error {
 			lines++
 		}
 	}
-	row("agent", c.AgentID+" in "+words.Tilde(c.Folder))
+	row("agent", c.AgentID+" in "+format.Tilde(c.Folder))
 	row("tool", c.Tool)
 	lines = 0
 	for _, m := range c.Arguments() {
@@ -223,7 +224,7 @@ func describeWaiting(out io.Writer, c *govern.ApprovalRequest) error {
 		row("length", fmt.Sprintf("The input has %d lines. Scroll up and read all of them: your approval is for the whole call.", lines))
 	}
 	for _, e := range c.Effects {
-		row("effect", words.To(e))
+		row("effect", describe.To(e))
 	}
 	row("rule", c.Rule+": "+c.Message)
 	_, err := io.WriteString(out, b.String())

@@ -13,15 +13,16 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/backup"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/storage/backup"
 )
 
 // auditRetriesMax is how often a request is repeated. It is high enough for a restart of the node during a long audit.
 const auditRetriesMax = 12
 
 func newAuditCommand() *cobra.Command {
-	c := &cobra.Command{Use: "audit [--node URL | --backup DIR]", Short: "Check a region's whole ledger from outside: execute every entry again", Args: takes(),
+	c := &cobra.Command{
+		Use: "audit [--node URL | --backup DIR]", Short: "Check a region's whole ledger from outside: execute every entry again", Args: takes(),
 		Long: `audit reads a region's whole ledger from a node or a backup. It checks that every entry is in the certified tree and that
 its proof is signed, and executes the entry again. At each certificate, it compares the root, the state, the time and
 the signatures. If something is wrong, it names the entry, tile or certificate. In a backup, it also counts the texts that are
@@ -36,7 +37,8 @@ Exit codes: 0 the ledger is valid, 3 it is not, 1 it could not be checked.`,
 		Example: `  bizra audit --backup /backup/eu --federation federation.json
   bizra audit --node http://127.0.0.1:8420 --federation federation.json --dir audit-eu
   bizra audit --node http://10.0.0.7:8420 --federation federation.json --token "$(bizra token --key reader.key --origin demo/eu)" --json`,
-		RunE: runAudit}
+		RunE: runAudit,
+	}
 	addNodeFlag(c)
 	addBackupFlag(c)
 	c.Flags().String("federation", "", "federation document that you trust (file)")
@@ -111,8 +113,10 @@ func showAudit(cmd *cobra.Command, found *audit.Report, contents *backup.Content
 		}
 		return err
 	}
-	r := auditReport{Valid: err == nil, Federation: found.Federation, Region: found.Region, Entries: found.Entries, Resumed: found.Resumed,
-		Certificates: found.Certificates, Trusted: own != nil}
+	r := auditReport{
+		Valid: err == nil, Federation: found.Federation, Region: found.Region, Entries: found.Entries, Resumed: found.Resumed,
+		Certificates: found.Certificates, Trusted: own != nil,
+	}
 	if r.Backup = contents; err != nil {
 		r.Found = err.Error()
 	}

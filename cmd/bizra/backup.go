@@ -9,12 +9,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/enroll"
-	"github.com/bizra/bizra/node/found"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/sdk/go/backup"
+	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/storage/backup"
 )
 
 const (
@@ -23,7 +24,8 @@ const (
 )
 
 func newBackupCommand() *cobra.Command {
-	c := &cobra.Command{Use: "backup --out DIR", Short: "Copy a region's ledger into a directory", Args: takes(),
+	c := &cobra.Command{
+		Use: "backup --out DIR", Short: "Copy a region's ledger into a directory", Args: takes(),
 		Long: `backup copies the ledger of a running region into a directory, with its certificates, federation documents and the
 texts beside proofs. It checks everything against the newest certificate before it writes it. Run it again to copy what
 is new, and to erase texts that were erased in the region. You can interrupt it at any moment.
@@ -37,7 +39,8 @@ The exit code is 5 if the backup is valid but not up to date: the newest entries
 With --every, the command ends if the node refuses its token, or after another failure that will not pass by itself.`,
 		Example: `  bizra backup --node http://10.0.0.11:8420 --out /backup/eu --federation federation.json
   bizra backup --out /backup/eu --reader-key reader.key --every 10m`,
-		RunE: runBackup}
+		RunE: runBackup,
+	}
 	readFlags(c)
 	addTokenFlag(c)
 	c.Flags().String("reader-key", "", "reader key (file); the command creates its tokens with it, so you do not need --token")
@@ -86,7 +89,7 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 		return err
 	}
 	return cmp.Or(show(cmd, r, func(w io.Writer) {
-		fmt.Fprintf(w, "region %s of %s: %d entries, %d of them new, until %s\n", r.Region, r.Federation, r.Entries, r.New, words.LogTime(time.UnixMilli(r.LogTime).UTC().Format(time.RFC3339)))
+		fmt.Fprintf(w, "region %s of %s: %d entries, %d of them new, until %s\n", r.Region, r.Federation, r.Entries, r.New, describe.LogTime(time.UnixMilli(r.LogTime).UTC().Format(time.RFC3339)))
 		if r.Missing > 0 {
 			fmt.Fprintf(w, "not in the backup: the last %d entries, which no certificate covers yet. `bizra status` says why\n", r.Missing)
 		}
@@ -100,7 +103,8 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 }
 
 func newRestoreCommand() *cobra.Command {
-	c := &cobra.Command{Use: "restore DIR --home HOME", Short: "Make a node from a backup", Args: takes("the directory of a backup"),
+	c := &cobra.Command{
+		Use: "restore DIR --home HOME", Short: "Make a node from a backup", Args: takes("the directory of a backup"),
 		Long: `restore creates the home of a new member from a backup. It executes every entry again, as an audit does.
 
 If the region still runs, start the node: it gets what the backup lacks. If all voters of the region are lost, the
@@ -110,7 +114,8 @@ It can do without hashes, older certificates and texts that are damaged, and say
 
 HOME must be empty or missing, or be the home of a member that has never run ("bizra federation invite").`,
 		Example: `  bizra restore /backup/eu --home eu-4 --operator-key operators/eu.key`,
-		RunE:    runRestore}
+		RunE:    runRestore,
+	}
 	neededFlag(c, "home", "home to create for the node", "name the home to create")
 	c.Flags().String("operator-key", "", "key file of an operator of the region, who invites the new node")
 	c.Flags().String("federation", "", "federation document that you trust (file); without it, that of the home, or else that of the backup")
@@ -136,7 +141,7 @@ func runRestore(cmd *cobra.Command, args []string) error {
 	} else if d != nil {
 		trusted = append(trusted, d)
 	}
-	if found.IsUnused(home) {
+	if bootstrap.IsUnused(home) {
 		if err := makeHomeFor(cmd, from, home); err != nil {
 			return err
 		}
@@ -150,15 +155,17 @@ func runRestore(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	noteContents(cmd, from)
-	r := restored{Home: home, Federation: report.Federation, Region: report.Region, Entries: report.Entries, Digest: fmt.Sprintf("%x", report.Document.Digest()),
-		LogTime: time.UnixMilli(report.Certified.Checkpoint.TimeMillis).UTC().Format(time.RFC3339)}
+	r := restored{
+		Home: home, Federation: report.Federation, Region: report.Region, Entries: report.Entries, Digest: fmt.Sprintf("%x", report.Document.Digest()),
+		LogTime: time.UnixMilli(report.Certified.Checkpoint.TimeMillis).UTC().Format(time.RFC3339),
+	}
 	return showf(cmd, r, `region %s of %s: %d entries restored, the last of %s
 What the region recorded after that is not in the backup.
 
 If the region still runs:   bizra node --home %s --join %s
 If all its voters are lost: bizra region recover --home %s --backup %s --operator-key %s
-`, r.Region, r.Federation, r.Entries, words.LogTime(r.LogTime), words.Shell(home), voterAddress(report.Document, r.Region), words.Shell(home), words.Shell(args[0]),
-		words.Shell(cmp.Or(textFlag(cmd, "operator-key"), "FILE")))
+`, r.Region, r.Federation, r.Entries, describe.LogTime(r.LogTime), format.Shell(home), voterAddress(report.Document, r.Region), format.Shell(home), format.Shell(args[0]),
+		format.Shell(cmp.Or(textFlag(cmd, "operator-key"), "FILE")))
 }
 
 // noteContents says how many texts a backup has, and what is damaged.
@@ -196,6 +203,6 @@ func makeHomeFor(cmd *cobra.Command, from backup.Dir, home string) error {
 	if err != nil {
 		return err
 	}
-	_, err = found.NewMember(d, operator, home, found.FolderName(home), enroll.MembershipDefault)
+	_, err = bootstrap.NewMember(d, operator, home, bootstrap.FolderName(home), enroll.MembershipDefault)
 	return err
 }

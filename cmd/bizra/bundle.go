@@ -15,12 +15,12 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/sdk/go/backup"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/service/calllog"
+	"github.com/bizra/bizra/storage/backup"
 )
 
 const (
@@ -30,7 +30,8 @@ const (
 )
 
 func newBundleCommand() *cobra.Command {
-	c := &cobra.Command{Use: "bundle DIGEST|--call N|--session ID", Short: "Save a proof, or the state of a session, to check it offline",
+	c := &cobra.Command{
+		Use: "bundle DIGEST|--call N|--session ID", Short: "Save a proof, or the state of a session, to check it offline",
 		Long: `bundle saves everything that is needed to check a proof offline: its entry in the ledger, the path from the entry to the root of
 the tree, and the certificate in which a quorum of the regions signed that root. DIGEST is the digest of the proof's
 envelope, or its envelope_id. --call names a call as "bizra log show" does: by its ID, or by a number, where 1 is the newest.
@@ -90,13 +91,14 @@ document. With --session, it proves the session's last entry. It also proves the
 				if err != nil {
 					return fmt.Errorf("read the anchors of the bundle: %w", err)
 				}
-				ledger := words.Shell(levels.String())
-				commands = []string{"bizra verify " + words.Shell(path) + " --federation ROOT.json --ledger " + ledger}
+				ledger := format.Shell(levels.String())
+				commands = []string{"bizra verify " + format.Shell(path) + " --federation ROOT.json --ledger " + ledger}
 				warning = "ROOT.json is the federation document of the tree's root. Check that you expect this ledger."
 			}
 			note(cmd, "%s", strings.TrimSpace("wrote "+path+": check it with `"+strings.Join(commands, " && ")+"`\n"+warning))
 			return nil
-		}}
+		},
+	}
 	readFlags(c)
 	c.Flags().String("session", "", "save the state of this session instead of a proof")
 	c.Flags().String("call", "", "save the proof of this call of \"bizra log\"")
@@ -116,7 +118,7 @@ func checkCommands(cmd *cobra.Command, path string) (commands []string, warning 
 	var doc *federation.Document // stays nil after an error, which only makes the advice less precise
 	if from := textFlag(cmd, "backup"); from != "" {
 		if doc, _ = backup.Dir(from).Document(cmd.Context()); doc != nil && findDocument(doc) == "" {
-			return []string{"bizra verify " + words.Shell(path) + " --federation " + words.Path(backup.Dir(from).DocumentPath(doc))}, sameSource
+			return []string{"bizra verify " + format.Shell(path) + " --federation " + format.Path(backup.Dir(from).DocumentPath(doc))}, sameSource
 		}
 	} else if c, err := dial(cmd, -1); err == nil {
 		doc, _, _ = operate.InForce(cmd.Context(), c)

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/hook/relay"
 	"github.com/bizra/bizra/service/userdir"
 )
 
@@ -46,7 +46,7 @@ func runCheck(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	own, _ := relay.HomeDir() // without one, the guard knows only ~/.bizra
+	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
 	j := govern.NewJudge(policy).CheckCommand(args[0], folder, own)
 	err = show(cmd, struct {
 		Decision effect.Verdict  `json:"decision"`
@@ -74,7 +74,7 @@ func writeCheck(w io.Writer, j *govern.Judgement) {
 		line("decision", "stopped by rule %s", j.Rule)
 	}
 	for i, e := range j.Effects {
-		line(map[bool]string{true: "effects"}[i == 0], "%s", words.Does(e))
+		line(map[bool]string{true: "effects"}[i == 0], "%s", describe.Does(e))
 	}
 	if j.Rule != "" {
 		line("matched", "%s", j.Part)

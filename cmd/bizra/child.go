@@ -9,10 +9,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/userfile"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newChildCommand() *cobra.Command {
@@ -27,14 +28,16 @@ These commands ask a node of the parent's region.`,
 }
 
 func newChildAddCommand() *cobra.Command {
-	c := &cobra.Command{Use: "add DOCUMENT --operator-key FILE", Short: "Register a federation as a child", Args: takes("the child's federation document"),
+	c := &cobra.Command{
+		Use: "add DOCUMENT --operator-key FILE", Short: "Register a federation as a child", Args: takes("the child's federation document"),
 		Long: `add registers the federation document that is in force in the child. Whoever has the keys in it can anchor under the child's
 name, so compare its digest with the child's operators first: "bizra federation show DOCUMENT" prints it.
 
 The child sends its later documents by itself. A region never uses a name twice, not even after "bizra child remove".`,
 		Example: `  bizra child add shop/federation.json --operator-key operators/eu.key --node https://eu1.example.org:8420
   bizra child add shop/federation.json --name shop-2 --operator-key operators/eu.key`,
-		RunE: onNode(runChildAdd)}
+		RunE: onNode(runChildAdd),
+	}
 	addChangeFlags(c)
 	restrict(c, "name", c.Flags().String("name", "", "name of the child in this region (default: the name of its federation)"), "it must have 1 to 63 of a-z, 0-9, '.' and '-'", federation.IsName)
 	return c
@@ -62,7 +65,7 @@ func runChildAdd(cmd *cobra.Command, c *client.Client, args []string) error {
 			urls[i] = "URL-OF-A-NODE"
 		}
 	}
-	options := " --parent " + words.Shell(strings.Join(urls, ","))
+	options := " --parent " + format.Shell(strings.Join(urls, ","))
 	if name != doc.Name {
 		options += " --parent-name " + name
 	}
@@ -71,19 +74,23 @@ func runChildAdd(cmd *cobra.Command, c *client.Client, args []string) error {
 }
 
 func newChildRemoveCommand() *cobra.Command {
-	c := &cobra.Command{Use: "remove NAME --operator-key FILE", Short: "Refuse the anchors of a child, for good", Args: takes("the name of a child"),
+	c := &cobra.Command{
+		Use: "remove NAME --operator-key FILE", Short: "Refuse the anchors of a child, for good", Args: takes("the name of a child"),
 		Long:    `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its earlier anchors stay valid.`,
 		Example: "  bizra child remove shop --operator-key operators/eu.key",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			return asOperator(cmd, c, operate.RemoveChild(args[0]), "child %s is removed", args[0])
-		})}
+		}),
+	}
 	addChangeFlags(c)
 	return c
 }
 
 func newChildListCommand() *cobra.Command {
-	return readFlags(&cobra.Command{Use: "list", Short: "List the children of a region, with their last anchors", Args: takes(), Example: "  bizra child list\n  bizra child list --json   # with the anchor of each region",
-		RunE: shows((*client.Client).TreeSummary, printChildren)})
+	return readFlags(&cobra.Command{
+		Use: "list", Short: "List the children of a region, with their last anchors", Args: takes(), Example: "  bizra child list\n  bizra child list --json   # with the anchor of each region",
+		RunE: shows((*client.Client).TreeSummary, printChildren),
+	})
 }
 
 func printChildren(w io.Writer, tree *client.TreeSummary) {
@@ -95,7 +102,7 @@ func printChildren(w io.Writer, tree *client.TreeSummary) {
 	for i := range tree.Children {
 		c, last := &tree.Children[i], "none"
 		if c.Entries > 0 {
-			last = words.LogTime(c.Last.Time.String())
+			last = describe.LogTime(c.Last.Time.String())
 		}
 		if c.Removed {
 			c.Problem = "removed"

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/userfile"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 // onNode returns the RunE of a command that uses a node.

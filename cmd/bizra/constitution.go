@@ -10,9 +10,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/internal/userfile"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newConstitutionCommand() *cobra.Command {
@@ -27,7 +27,8 @@ part of the federation document; "bizra constitution use" puts a changed one in 
 }
 
 func newConstitutionDefaultCommand() *cobra.Command {
-	return &cobra.Command{Use: "default", Short: "Print the default constitution", Args: takes(),
+	return &cobra.Command{
+		Use: "default", Short: "Print the default constitution", Args: takes(),
 		Example: "  bizra constitution default > policy.yaml",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !asJSON(cmd) {
@@ -36,7 +37,8 @@ func newConstitutionDefaultCommand() *cobra.Command {
 			}
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", builtInConstitution().Canonical())
 			return err
-		}}
+		},
+	}
 }
 
 func builtInConstitution() *constitution.Constitution { return must(constitution.Default()) }
@@ -60,14 +62,16 @@ func readConstitution(cmd *cobra.Command, path string) (*constitution.Constituti
 }
 
 func newConstitutionLintCommand() *cobra.Command {
-	return &cobra.Command{Use: "lint FILE|-", Short: "Check a constitution, and show mistakes with line and column", Args: takes("a constitution"),
+	return &cobra.Command{
+		Use: "lint FILE|-", Short: "Check a constitution, and show mistakes with line and column", Args: takes("a constitution"),
 		Long: `lint checks whether a region could adopt a constitution. It prints a line for each fault: file, line, column, member, what is wrong
 and what would be right. The exit code is 1 if there is a fault.
 
 For a valid constitution, it prints the policy hash that proofs must carry. Spacing, comments and the order of members do not change it.`,
 		Example: `  bizra constitution lint policy.yaml
   bizra constitution default | bizra constitution lint -`,
-		RunE: runConstitutionLint}
+		RunE: runConstitutionLint,
+	}
 }
 
 type lintReport struct {
@@ -100,7 +104,7 @@ func runConstitutionLint(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	if !report.Valid {
-		return fmt.Errorf("%s has %s and cannot be adopted", args[0], words.Count(len(problems), "fault", "faults"))
+		return fmt.Errorf("%s has %s and cannot be adopted", args[0], format.Count(len(problems), "fault", "faults"))
 	}
 	noteLostRules(cmd, args[0], builtInConstitution(), c)
 	return nil

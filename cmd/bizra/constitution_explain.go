@@ -11,10 +11,10 @@ import (
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/gate"
-	"github.com/bizra/bizra/internal/userfile"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/predict"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newConstitutionExplainCommand() *cobra.Command {

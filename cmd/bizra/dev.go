@@ -15,11 +15,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/dev"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/daemon"
-	"github.com/bizra/bizra/node/found"
+	"github.com/bizra/bizra/node/dev"
 	"github.com/bizra/bizra/node/home"
 )
 
@@ -29,7 +29,8 @@ const (
 )
 
 func newDevCommand() *cobra.Command {
-	c := &cobra.Command{Use: "dev", Short: "Try a cluster: run a federation of four regions on this machine", Args: takes(),
+	c := &cobra.Command{
+		Use: "dev", Short: "Try a cluster: run a federation of four regions on this machine", Args: takes(),
 		Long: `dev creates a federation, runs all its nodes in this process until you stop it, and prints commands to try. Each region is a Raft
 cluster with a compute market. The regions attest each other; of four, one may lie or be down.
 
@@ -43,7 +44,8 @@ this machine can read the entries, and any node on it can join as a member.`,
   bizra dev --traffic                            # with example agents
   bizra dev --tree                               # a parent and two children
   bizra dev --regions 1 --voters 1 --dir ./small`,
-		RunE: runDev}
+		RunE: runDev,
+	}
 	c.Flags().Bool("traffic", false, "run example agents and a member for an hour, so that there is something to look at")
 	c.Flags().Bool("tree", false, "also run two child federations; a new parent then has one voter in each region, unless --voters is given")
 	restrict(c, "regions", c.Flags().Int("regions", 4, "number of regions; their names are a, b and so on"), "it must be from 1 to 26", between(1, dev.RegionsMax))
@@ -88,7 +90,7 @@ func runDev(cmd *cobra.Command, _ []string) (err error) {
 			level.Set(slog.LevelError + 1) // the nodes that still run would complain about those that have stopped
 		}
 		if err = errors.Join(err, f.Close()); err == nil && !asJSON(cmd) {
-			note(cmd, "Stopped. The data stay in %s.", words.Tilde(cfg.Dir))
+			note(cmd, "Stopped. The data stay in %s.", format.Tilde(cfg.Dir))
 		}
 	}()
 	var nodes []*node.Node
@@ -151,14 +153,14 @@ func greet(cmd *cobra.Command, f *dev.Federation, cfg dev.Config) error {
 	if err != nil {
 		return err
 	}
-	file := func(name ...string) string { return words.Path(filepath.Join(cfg.Dir, filepath.Join(name...))) }
+	file := func(name ...string) string { return format.Path(filepath.Join(cfg.Dir, filepath.Join(name...))) }
 	regions, wait, agents := len(cfg.Document.Regions), " --wait attested", "Add --traffic for example agents."
 	if regions == 1 {
 		wait = ""
 	}
 	join := "bizra node --join " + f.Nodes[0].Addresses()[0]
 	if !daemon.StaysHere(cfg.HTTP) { // membership is closed
-		join = "bizra federation invite --operator-key " + file(found.DirOperators, "a.key")
+		join = "bizra federation invite --operator-key " + file(bootstrap.DirOperators, "a.key")
 	}
 	if boolFlag(cmd, "traffic") {
 		agents = "Example agents are at work, and a member is about to join: watch them at " + f.Nodes[0].HTTPAddress() + "/ledger and /network.\n" +
@@ -182,8 +184,8 @@ Join it as a peer, in a third terminal:
 
 The key of region a's operator is %[10]s.
 %[11]s Ctrl-C stops the federation.
-`, words.Count(regions, "region", "regions"), words.Count(len(f.Nodes)/regions, "voter", "voters"), words.Tilde(cfg.Dir), f.Nodes[0].HTTPAddress(), session,
-		file(dev.FileAgentKey), wait, file(home.FileDocument), join, file(found.DirOperators, "a.key"), agents)
+`, format.Count(regions, "region", "regions"), format.Count(len(f.Nodes)/regions, "voter", "voters"), format.Tilde(cfg.Dir), f.Nodes[0].HTTPAddress(), session,
+		file(dev.FileAgentKey), wait, file(home.FileDocument), join, file(bootstrap.DirOperators, "a.key"), agents)
 	return err
 }
 
@@ -209,7 +211,7 @@ Paste this into another terminal. It takes a step in east, and verifies it with 
   bizra child list --node %[3]s
 
 The key of the operator of the root's region a is %[8]s. Ctrl-C stops the tree.
-`, words.Count(len(root.Document.Regions), "region", "regions"), words.Tilde(root.Dir), root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), session,
-		words.Path(filepath.Join(child.Dir, dev.FileAgentKey)), words.Path(filepath.Join(root.Dir, home.FileDocument)), words.Path(filepath.Join(root.Dir, found.DirOperators, "a.key")))
+`, format.Count(len(root.Document.Regions), "region", "regions"), format.Tilde(root.Dir), root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), session,
+		format.Path(filepath.Join(child.Dir, dev.FileAgentKey)), format.Path(filepath.Join(root.Dir, home.FileDocument)), format.Path(filepath.Join(root.Dir, bootstrap.DirOperators, "a.key")))
 	return err
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	nodedoctor "github.com/bizra/bizra/node/doctor"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
@@ -86,7 +86,7 @@ func writeFindings(w io.Writer, findings []finding) {
 	for _, f := range findings {
 		if f.Where != where {
 			where = f.Where
-			fmt.Fprintln(w, visible(words.Tilde(where)))
+			fmt.Fprintln(w, visible(format.Tilde(where)))
 		}
 		fmt.Fprintf(w, "  %-7s  %-*s  %s\n", f.State, width, f.Check, visible(f.Text))
 		if f.Do != "" {
@@ -106,7 +106,7 @@ func checkFolders(cmd *cobra.Command, folders []string) (findings []finding, err
 	}
 	names := listFlag(cmd, "cli")
 	checks, err := install.CheckFolders(cmd.Context(), installFor(cmd, dir), names, folders, func(cli, folder string) {
-		note(cmd, "checking %s in %s; this can take up to %.0f s", cli, visible(words.Tilde(folder)), doctor.SessionTimeout.Seconds())
+		note(cmd, "checking %s in %s; this can take up to %.0f s", cli, visible(format.Tilde(folder)), doctor.SessionTimeout.Seconds())
 	})
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/govern"
 )
@@ -28,7 +28,7 @@ func checkLog(ctx context.Context, h *govern.Governor) finding {
 		return f
 	}
 	if len(differ) == 0 {
-		f.State, f.Text = stateOK, words.Count(same, "call says", "calls say")+" the same as the ledger"
+		f.State, f.Text = stateOK, format.Count(same, "call says", "calls say")+" the same as the ledger"
 		return f
 	}
 	if slices.ContainsFunc(differ, func(d govern.Difference) bool { return d.What != govern.Unproven }) {
@@ -41,10 +41,10 @@ func checkLog(ctx context.Context, h *govern.Governor) finding {
 	if more := len(differ) - differencesShown; more > 0 {
 		list = append(list, fmt.Sprintf("and %d more", more))
 	}
-	f.Text = words.Count(len(differ), "call is", "calls are") + " not as in the ledger: " + strings.Join(list, ", ")
-	f.Do = "find out who changed " + words.Tilde(h.Dir) + "/" + govern.FileLog
+	f.Text = format.Count(len(differ), "call is", "calls are") + " not as in the ledger: " + strings.Join(list, ", ")
+	f.Do = "find out who changed " + format.Tilde(h.Dir) + "/" + govern.FileLog
 	if f.State == stateWarning {
-		f.Do = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, somebody added them to " + words.Tilde(h.Dir) + "/" + govern.FileLog
+		f.Do = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, somebody added them to " + format.Tilde(h.Dir) + "/" + govern.FileLog
 	}
 	return f
 }

@@ -9,12 +9,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 func newEventsCommand() *cobra.Command {
-	c := &cobra.Command{Use: "events", Short: "Show what happens in a region, live", Args: takes(),
+	c := &cobra.Command{
+		Use: "events", Short: "Show what happens in a region, live", Args: takes(),
 		Long: `events prints a line for each new entry and each certificate, for alarms about regions, and when the node loses or regains contact
 with the other regions. With --json, it prints the events as the node sends them.
 
@@ -22,7 +23,8 @@ It runs until you interrupt it. If the connection breaks, it connects again and 
 restored, it says so, and continues with the first entry that may have changed.`,
 		Example: `  bizra events
   bizra events --from 0 --kind receipt --json`,
-		RunE: runEvents}
+		RunE: runEvents,
+	}
 	addNodeFlag(c)
 	restrict(c, "from", c.Flags().Int64("from", 0, "start with the entry of this index (default: only new events)"), "the first entry has index 0", atLeast[int64](0))
 	c.Flags().String("generation", "", "the generation to which --from belongs, as --json prints it (default: the present one)")
@@ -75,7 +77,7 @@ func printEvent(out io.Writer, e *client.Event, raw bool) error {
 	switch e.Kind {
 	case client.EventReceipt:
 		r := e.Receipt
-		text = fmt.Sprintf("%s %d  %s by %s: %s", words.LogTime(r.Time.String()), e.Index, r.Action, r.AgentID, r.Name)
+		text = fmt.Sprintf("%s %d  %s by %s: %s", describe.LogTime(r.Time.String()), e.Index, r.Action, r.AgentID, r.Name)
 		if r.Session != "" {
 			text += ", session " + r.Session
 		}

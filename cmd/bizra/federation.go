@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/userfile"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newFederationCommand() *cobra.Command {
@@ -42,8 +42,10 @@ type documentSummary struct {
 
 func summarise(d *federation.Document, written string) documentSummary {
 	n := len(d.Regions)
-	return documentSummary{Name: d.Name, Version: d.Version, Digest: fmt.Sprintf("%x", d.Digest()), PolicyHash: d.Constitution.PolicyHash(),
-		Regions: n, Quorum: federation.Quorum(n), FaultsTolerated: federation.FaultsTolerated(n), Document: written}
+	return documentSummary{
+		Name: d.Name, Version: d.Version, Digest: fmt.Sprintf("%x", d.Digest()), PolicyHash: d.Constitution.PolicyHash(),
+		Regions: n, Quorum: federation.Quorum(n), FaultsTolerated: federation.FaultsTolerated(n), Document: written,
+	}
 }
 
 func (s documentSummary) writeTo(w io.Writer) {
@@ -55,7 +57,8 @@ func (s documentSummary) writeTo(w io.Writer) {
 }
 
 func newFederationShowCommand() *cobra.Command {
-	c := &cobra.Command{Use: "show [FILE]", Short: "Show the content of a federation document", Args: takesAtMost("a federation document"),
+	c := &cobra.Command{
+		Use: "show [FILE]", Short: "Show the content of a federation document", Args: takesAtMost("a federation document"),
 		Long: `show prints the content of a federation document: FILE, or the one in force at a node. With --json it prints the document itself.
 Before you trust a node's document, compare its digest with one from another source, or give that digest as --pin.
 
@@ -82,7 +85,8 @@ The document lists the founding voters of each region. "bizra status" shows the 
 				summarise(d, "").writeTo(w)
 				printRegions(w, d)
 			})
-		}}
+		},
+	}
 	addNodeFlag(c)
 	addPinFlag(c)
 	return c

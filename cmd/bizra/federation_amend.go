@@ -12,13 +12,14 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/internal/userfile"
-	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node/found"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/bootstrap"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newFederationAmendCommand() *cobra.Command {
-	c := &cobra.Command{Use: "amend FILE --out NEW", Short: "Write the next version of a federation document", Args: takes("a federation document"),
+	c := &cobra.Command{
+		Use: "amend FILE --out NEW", Short: "Write the next version of a federation document", Args: takes("a federation document"),
 		Long: `amend writes the next version of a federation document. It can change the constitution, the operators, the keys and the market of a
 region, retire nodes, and remove a region. "bizra federation extend" adds one. Nothing changes until the regions adopt the new
 version: see "bizra federation propose".
@@ -33,7 +34,8 @@ The document in force is federation.json in the home of any node. To get it from
   bizra federation amend federation.json --add-operator 9d61b19d… --add-operator 51ab70e2… --operators-needed 2 --out federation-2.json
   bizra federation amend federation.json --retire-node eu-2 --out federation-2.json
   bizra federation amend federation.json --market-supply 1000000 --market-resource gpu=64@2.5 --out federation-2.json`,
-		RunE: runFederationAmend}
+		RunE: runFederationAmend,
+	}
 	c.Flags().String("constitution", "", "`file` of the constitution in YAML, or - for standard input")
 	c.Flags().StringArray("add-operator", nil, "public `key` of an operator to add; may be repeated")
 	c.Flags().StringArray("remove-operator", nil, "public `key` of an operator to remove; may be repeated")
@@ -54,17 +56,19 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	a := &found.Amendment{RemoveRegion: textFlag(cmd, "remove-region"), Region: textFlag(cmd, "region"), AddOperators: listFlag(cmd, "add-operator"),
+	a := &bootstrap.Amendment{
+		RemoveRegion: textFlag(cmd, "remove-region"), Region: textFlag(cmd, "region"), AddOperators: listFlag(cmd, "add-operator"),
 		RemoveOperators: listFlag(cmd, "remove-operator"), OperatorsNeeded: intFlag(cmd, "operators-needed"), RecoveryKey: textFlag(cmd, "recovery-key"),
-		Retire: listFlag(cmd, "retire-node"), NewKeys: textFlag(cmd, "new-keys")}
+		Retire: listFlag(cmd, "retire-node"), NewKeys: textFlag(cmd, "new-keys"),
+	}
 	if a.Constitution, err = constitutionFlag(cmd, &was.Constitution); err != nil {
 		return err
 	}
 	if a.Market, err = marketFlags(cmd); err != nil {
 		return err
 	}
-	next, newKeys, err := found.Amend(was, a)
-	if errors.Is(err, found.ErrNoChange) {
+	next, newKeys, err := bootstrap.Amend(was, a)
+	if errors.Is(err, bootstrap.ErrNoChange) {
 		return usagef("%w: give --constitution, --add-operator, --remove-operator, --operators-needed, --recovery-key, --new-keys, --retire-node, --remove-region, --market-supply or --market-resource", err)
 	} else if err != nil {
 		return err
@@ -85,7 +89,7 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 		if len(keys) > 0 {
 			fmt.Fprintf(w, "new keys     %s\n\nCopy the new keys into the home of each voter first.", strings.Join(keys, "\n             "))
 		}
-		fmt.Fprintf(w, "\nPropose it:  bizra federation propose %s --operator-key FILE\n", words.Shell(out))
+		fmt.Fprintf(w, "\nPropose it:  bizra federation propose %s --operator-key FILE\n", format.Shell(out))
 		if slices.ContainsFunc(was.Regions, func(r federation.Region) bool {
 			now, stays := next.Region(r.Name)
 			return stays && r.RecoveryKey != (federation.Key{}) && r.RecoveryKey != now.RecoveryKey
@@ -101,13 +105,13 @@ func addMarketFlags(c *cobra.Command) {
 }
 
 // marketFlags reads the flags of [addMarketFlags]. It returns nil if there are none.
-func marketFlags(cmd *cobra.Command) (*found.MarketChange, error) {
+func marketFlags(cmd *cobra.Command) (*bootstrap.MarketChange, error) {
 	supply, given := creditsFlag(cmd, "market-supply")
 	resources := listFlag(cmd, "market-resource")
 	if !given && len(resources) == 0 {
 		return nil, nil //nolint:nilnil // nothing changes
 	}
-	change := &found.MarketChange{}
+	change := &bootstrap.MarketChange{}
 	if given {
 		change.Supply = &supply
 	}
@@ -126,7 +130,7 @@ func marketFlags(cmd *cobra.Command) (*found.MarketChange, error) {
 		if err != nil {
 			return nil, usagef("--market-resource %q: %w", text, err)
 		}
-		change.Offers = append(change.Offers, found.Offer{Resource: r, Units: n, Price: micro})
+		change.Offers = append(change.Offers, bootstrap.Offer{Resource: r, Units: n, Price: micro})
 	}
 	return change, nil
 }

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/userfile"
-	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node/found"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newFederationExtendCommand() *cobra.Command {
@@ -43,7 +43,7 @@ func runFederationExtend(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	f, err := found.Extend(was, shape, name, replace)
+	f, err := bootstrap.Extend(was, shape, name, replace)
 	if err != nil {
 		return err
 	}
@@ -54,6 +54,6 @@ func runFederationExtend(cmd *cobra.Command, args []string) error {
 	return show(cmd, s, func(w io.Writer) {
 		s.writeTo(w)
 		fmt.Fprintf(w, "\nAn operator of the federation proposes it:  bizra federation propose %s --operator-key FILE\nWhen it is in force, start each node:      bizra node --home %s\n",
-			words.Shell(s.Document), words.Shell(filepath.Join(out, f.Nodes()[0])))
+			format.Shell(s.Document), format.Shell(filepath.Join(out, f.Nodes()[0])))
 	})
 }

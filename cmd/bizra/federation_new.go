@@ -12,8 +12,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node/found"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 )
@@ -56,8 +56,8 @@ func addVotersFlag(c *cobra.Command, usage string) {
 }
 
 // shapeOf reads the flags of [addBootstrapFlags].
-func shapeOf(cmd *cobra.Command) (found.Shape, error) {
-	shape := found.Shape{Voters: intFlag(cmd, "voters"), Operators: intFlag(cmd, "operators"), OperatorsNeeded: intFlag(cmd, "operators-needed"), Recovery: true, Addresses: map[string][]string{}}
+func shapeOf(cmd *cobra.Command) (bootstrap.Shape, error) {
+	shape := bootstrap.Shape{Voters: intFlag(cmd, "voters"), Operators: intFlag(cmd, "operators"), OperatorsNeeded: intFlag(cmd, "operators-needed"), Recovery: true, Addresses: map[string][]string{}}
 	if shape.OperatorsNeeded < 1 || shape.OperatorsNeeded > shape.Operators || shape.Operators > federation.OperatorsMax {
 		return shape, usagef("--operators %d --operators-needed %d: a region has 1 to %d operators, and cannot need more than it has", shape.Operators, shape.OperatorsNeeded, federation.OperatorsMax)
 	}
@@ -103,7 +103,7 @@ func runFederationNew(cmd *cobra.Command, _ []string) error {
 	return show(cmd, result, func(w io.Writer) {
 		s.writeTo(w)
 		fmt.Fprintf(w, "homes        %s\n\nKeep %s offline, and %s apart from it: a recovery key replaces lost or stolen operator keys. Their public keys are:\n",
-			strings.Join(homes, " "), filepath.Join(out, found.DirOperators), filepath.Join(out, found.DirRecovery))
+			strings.Join(homes, " "), filepath.Join(out, bootstrap.DirOperators), filepath.Join(out, bootstrap.DirRecovery))
 		for _, file := range slices.Sorted(maps.Keys(keys)) {
 			fmt.Fprintf(w, "  %s\t%s\n", file, keys[file])
 		}
@@ -113,7 +113,7 @@ func runFederationNew(cmd *cobra.Command, _ []string) error {
 }
 
 // writeStart prints how to start the nodes.
-func writeStart(w io.Writer, f *found.Federation, homes []string) {
+func writeStart(w io.Writer, f *bootstrap.Federation, homes []string) {
 	join := ""
 	hasAddress := func(r federation.Region) bool {
 		return slices.ContainsFunc(r.Voters, func(v federation.Voter) bool { return len(v.Addresses) > 0 })
@@ -121,7 +121,7 @@ func writeStart(w io.Writer, f *found.Federation, homes []string) {
 	if len(homes) > 1 && !slices.ContainsFunc(f.Document.Regions, hasAddress) {
 		join = fmt.Sprintf(" --join /ip4/ADDRESS/tcp/4420/p2p/%s", p2p.PeerID(f.Document.Regions[0].Voters[0].NodeKey))
 	}
-	fmt.Fprintf(w, "Start a node:  bizra node --home %s%s\n", words.Shell(homes[0]), join)
+	fmt.Fprintf(w, "Start a node:  bizra node --home %s%s\n", format.Shell(homes[0]), join)
 	if join != "" {
 		fmt.Fprintf(w, "and the others with their own homes and the same --join. ADDRESS is the IP address of %s's machine.\n", f.Nodes()[0])
 	}
@@ -131,7 +131,7 @@ func writeStart(w io.Writer, f *found.Federation, homes []string) {
 }
 
 // plan creates the document and the keys, and checks them before anything is written.
-func plan(cmd *cobra.Command) (*found.Federation, error) {
+func plan(cmd *cobra.Command) (*bootstrap.Federation, error) {
 	regions := listFlag(cmd, "regions")
 	if len(regions) == 0 {
 		return nil, usagef("--regions is missing: name at least one region, such as --regions eu")
@@ -159,7 +159,7 @@ func plan(cmd *cobra.Command) (*found.Federation, error) {
 		return nil, err
 	}
 	shape.Market = change.Apply(nil)
-	return found.New(textFlag(cmd, "name"), law, shape, regions...)
+	return bootstrap.New(textFlag(cmd, "name"), law, shape, regions...)
 }
 
 // constitutionFlag returns the constitution in --constitution, or was if there is none.

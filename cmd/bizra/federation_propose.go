@@ -9,11 +9,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/userfile"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newFederationProposeCommand() *cobra.Command {

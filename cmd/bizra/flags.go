@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // These functions return the value of a flag. Each command declares its flags, so a missing one is a bug.
@@ -129,7 +129,7 @@ func widenValues(c *cobra.Command) {
 type durationValue struct{ pflag.Value }
 
 func (v durationValue) Set(text string) error {
-	d, err := words.ParseDuration(text)
+	d, err := format.ParseDuration(text)
 	if err != nil {
 		return err
 	}

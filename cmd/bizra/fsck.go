@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/offline"
 )
 
@@ -55,5 +55,5 @@ func runFsck(cmd *cobra.Command, _ []string) (err error) {
 		checked = fmt.Sprintf("the copy of region %s in %s", region, checked)
 	}
 	return showf(cmd, result, "ledger and state of %s are correct: %s re-executed, %s, %s, %s\nroot   %s\nstate  %s\n", checked, entries(report.Entries),
-		words.Count(report.Sessions, "session", "sessions"), words.Count(report.Agents, "agent", "agents"), words.Count(report.Seals, "seal", "seals"), result.Root, result.State)
+		format.Count(report.Sessions, "session", "sessions"), format.Count(report.Agents, "agent", "agents"), format.Count(report.Seals, "seal", "seals"), result.Root, result.State)
 }

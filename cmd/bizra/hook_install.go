@@ -7,28 +7,32 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/install"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 func newHookInstallCommand() *cobra.Command {
-	c := &cobra.Command{Use: "install [CLI]...", Short: "Add the hook to the settings of agent CLIs", Args: cobra.ArbitraryArgs,
+	c := &cobra.Command{
+		Use: "install [CLI]...", Short: "Add the hook to the settings of agent CLIs", Args: cobra.ArbitraryArgs,
 		Long: `install shows the changes to the settings of your agent CLIs, asks you, and makes them. "bizra up" does this for
 all CLIs that you have; use install for the settings of a project, or for all users of a machine.`,
 		Example: `  bizra hook install claude --project . --yes
   sudo bizra hook install claude codex --managed --yes`,
-		RunE: func(cmd *cobra.Command, args []string) error { return changeSettings(cmd, args, true) }}
+		RunE: func(cmd *cobra.Command, args []string) error { return changeSettings(cmd, args, true) },
+	}
 	addSettingsFlags(c)
 	return c
 }
 
 func newHookUninstallCommand() *cobra.Command {
-	c := &cobra.Command{Use: "uninstall [CLI]...", Short: "Remove the hook from the settings of agent CLIs", Args: cobra.ArbitraryArgs,
+	c := &cobra.Command{
+		Use: "uninstall [CLI]...", Short: "Remove the hook from the settings of agent CLIs", Args: cobra.ArbitraryArgs,
 		Long: `uninstall shows the changes to the settings of your agent CLIs, asks you, and makes them. If nothing else was changed
 since the hook was installed, a settings file becomes what it was before.`,
 		Example: `  bizra hook uninstall --yes`,
-		RunE:    func(cmd *cobra.Command, args []string) error { return changeSettings(cmd, args, false) }}
+		RunE:    func(cmd *cobra.Command, args []string) error { return changeSettings(cmd, args, false) },
+	}
 	addSettingsFlags(c)
 	return c
 }
@@ -45,8 +49,10 @@ func changeSettings(cmd *cobra.Command, names []string, add bool) error {
 	if err != nil {
 		return err
 	}
-	all, err := install.ChangeHooks(cmd.Context(), installFor(cmd, dir), install.HookChange{CLIs: names, Remove: !add, Project: textFlag(cmd, "project"),
-		Managed: boolFlag(cmd, "managed"), Agree: func(all []install.ChangedSettings) (bool, error) { return agreeToChanges(cmd, all) }})
+	all, err := install.ChangeHooks(cmd.Context(), installFor(cmd, dir), install.HookChange{
+		CLIs: names, Remove: !add, Project: textFlag(cmd, "project"),
+		Managed: boolFlag(cmd, "managed"), Agree: func(all []install.ChangedSettings) (bool, error) { return agreeToChanges(cmd, all) },
+	})
 	if all == nil {
 		return err
 	}
@@ -68,7 +74,7 @@ func agreeToChanges(cmd *cobra.Command, all []install.ChangedSettings) (bool, er
 	for _, c := range all {
 		if c.Diff != "" {
 			for _, path := range c.Files {
-				files = append(files, words.Tilde(path))
+				files = append(files, format.Tilde(path))
 			}
 			text.WriteString(c.Diff)
 		}

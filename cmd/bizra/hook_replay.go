@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/internal/userfile"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 const (
@@ -20,7 +20,8 @@ const (
 )
 
 func newHookTestCommand() *cobra.Command {
-	c := &cobra.Command{Use: "test FILE", Short: "Show how the guard decides about recorded events", Args: takes("a file of hook events, or - for standard input"),
+	c := &cobra.Command{
+		Use: "test FILE", Short: "Show how the guard decides about recorded events", Args: takes("a file of hook events, or - for standard input"),
 		Long: `test reads hook events of agent CLIs, one JSON object a line, and prints a decision for each:
 
   {"id":"3","decision":"deny","rule":"home-or-system","effects":[…]}
@@ -32,7 +33,8 @@ Nothing is recorded, no node is needed, and the folders of the events need not e
 as the hook does. The hook denies an event that it cannot read. If no line is an event, the exit code is 1.`,
 		Example: `  bizra hook test events.jsonl
   bizra hook test --constitution constitution.yaml - < events.jsonl`,
-		RunE: runHookTest}
+		RunE: runHookTest,
+	}
 	c.Flags().String("constitution", "", "constitution to use (file; default: the built-in one)")
 	return c
 }

@@ -8,18 +8,19 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/userfile"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/enroll"
-	"github.com/bizra/bizra/node/found"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newFederationInviteCommand() *cobra.Command {
-	c := &cobra.Command{Use: "invite --operator-key FILE",
+	c := &cobra.Command{
+		Use:   "invite --operator-key FILE",
 		Short: "Invite a node to a region as a member", Args: takes(),
 		Long: `invite prints one line to paste on a new machine. The line makes that machine a member of the region of --node. A member follows
 the whole ledger, answers reads and forwards proofs, but does not vote. The line has a token, which one node can use within an hour,
@@ -30,7 +31,8 @@ Two other ways need --federation, and no running node. With --out, invite create
 		Example: `  bizra federation invite --operator-key demo/operators/eu.key
   bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --name eu-reader --out eu-reader
   bizra federation invite --federation demo/federation.json --operator-key demo/operators/eu.key --node-key 12D3KooW… > invitation.json`,
-		RunE: runInvite}
+		RunE: runInvite,
+	}
 	addOperatorFlags(c)
 	c.Flags().String("address", "", "multiaddr with /p2p/ID at which the new machine reaches the region (default: the first one of --node)")
 	c.Flags().String("federation", "", "the federation document; without --out and --node-key, the node must have the same")
@@ -63,21 +65,21 @@ func runInvite(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if out != "" {
-		name := cmp.Or(textFlag(cmd, "name"), found.FolderName(out))
-		inv, err := found.NewMember(d, operator, out, name, valid)
+		name := cmp.Or(textFlag(cmd, "name"), bootstrap.FolderName(out))
+		inv, err := bootstrap.NewMember(d, operator, out, name, valid)
 		if err != nil {
 			return err
 		}
 		expires := time.UnixMilli(inv.ExpiresMillis).UTC().Format(time.RFC3339)
 		result := map[string]string{"home": out, "name": name, "region": inv.Region, "node_key": inv.Node.String(), "expires": expires}
 		return showf(cmd, result, "%s: a member of region %s until %s\n\nStart it:         bizra node --home %s --join %s\nMake it a voter:  bizra voter add %s --node-key %v --operator-key %s\n",
-			out, inv.Region, expires, words.Shell(out), voterAddress(d, inv.Region), name, p2p.PeerID(inv.Node), words.Shell(textFlag(cmd, "operator-key")))
+			out, inv.Region, expires, format.Shell(out), voterAddress(d, inv.Region), name, p2p.PeerID(inv.Node), format.Shell(textFlag(cmd, "operator-key")))
 	}
 	key, err := nodeKeyFlag(cmd)
 	if err != nil {
 		return err
 	}
-	inv, err := found.Invite(d, operator, key, valid)
+	inv, err := bootstrap.Invite(d, operator, key, valid)
 	if err != nil {
 		return err
 	}
@@ -123,7 +125,7 @@ func inviteWithToken(cmd *cobra.Command, operator pci.Signer) error {
 	if _, err := operate.InviteMember(token.Public(), d, until).Submit(cmd.Context(), c, client.Operator(operator)); err != nil {
 		return err
 	}
-	line := fmt.Sprintf("bizra node --join %s --join-token %s --pin %s", words.Shell(address), enroll.FormatToken(token), digest)
+	line := fmt.Sprintf("bizra node --join %s --join-token %s --pin %s", format.Shell(address), enroll.FormatToken(token), digest)
 	if !asJSON(cmd) {
 		note(cmd, "Paste this on the new machine within an hour. It makes one node a member of region %s, until %s.", s.Region, until.Format(time.DateOnly))
 		if p2p.OnLoopback([]string{address}) {

@@ -7,14 +7,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/install"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 func newJoinCommand() *cobra.Command {
-	c := &cobra.Command{Use: "join MULTIADDR", Short: "Send the records of your agents to a team's region",
+	c := &cobra.Command{
+		Use: "join MULTIADDR", Short: "Send the records of your agents to a team's region",
 		Long: `join sends new records to a team's region. MULTIADDR is the address of any node of that region. Your agents get new keys
 for it. An operator of the region registers them once, with a command that join prints. Until then, their calls are denied.
 
@@ -38,7 +39,8 @@ goes back to the ledger of this machine, with your own rules. It asks first if r
 			}
 			return nil
 		},
-		RunE: runJoin}
+		RunE: runJoin,
+	}
 	c.Flags().Bool("leave", false, "go back to the ledger of this machine")
 	c.Flags().String("name", "", "new name of this machine, with which the agent_ids of its agents begin: a-z, 0-9 and '-'")
 	c.Flags().Bool("yes", false, "do not ask about rules that end, or about waiting records that go to another ledger")
@@ -54,7 +56,7 @@ func runJoin(cmd *cobra.Command, args []string) error {
 	o := install.JoinOptions{Address: strings.Join(args, ""), Name: textFlag(cmd, "name")}
 	if !dir.HasRegion() {
 		return fmt.Errorf("your agents are not governed yet: run `bizra up` first\nTo run a node in the peer network instead, use `bizra node --join %s`",
-			words.Shell(cmp.Or(o.Address, "MULTIADDR")))
+			format.Shell(cmp.Or(o.Address, "MULTIADDR")))
 	}
 	if boolFlag(cmd, "leave") {
 		unsent, left, err := install.Leave(cmd.Context(), installFor(cmd, dir))

@@ -8,14 +8,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
-	"github.com/bizra/bizra/internal/userfile"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newKeygenCommand() *cobra.Command {
-	c := &cobra.Command{Use: "keygen --out FILE", Short: "Create a key for an agent or an operator", Args: takes(),
+	c := &cobra.Command{
+		Use: "keygen --out FILE", Short: "Create a key for an agent or an operator", Args: takes(),
 		Long: `keygen creates an Ed25519 key, writes it to a new file that only you may read, and prints the public key. The
 file has OpenSSH's format, so ssh-add and ssh-keygen can use it.
 
@@ -42,7 +43,8 @@ keygen, an Ed25519 key from ssh-keygen or openssl, or a public key file (*.pub) 
 				note(cmd, "Wrote the secret key to %s. Its public key is:", out)
 			}
 			return showPublic(cmd, out, key)
-		}}
+		},
+	}
 	c.Flags().String("out", "", "file for the new key; it must not exist")
 	c.Flags().String("show", "", "print the public key of this existing key `file`")
 	return c
@@ -57,7 +59,7 @@ func showPublic(cmd *cobra.Command, file string, key pci.Signer) error {
 func openKeyFile(path string) (pci.Signer, error) { return keyfile.Open(path, passphraseOf(path)) }
 
 func passphraseOf(path string) func() ([]byte, error) {
-	return func() ([]byte, error) { return askPassphrase("passphrase of " + words.Tilde(path) + ": ") }
+	return func() ([]byte, error) { return askPassphrase("passphrase of " + format.Tilde(path) + ": ") }
 }
 
 // newKey returns a new key. Go's source of randomness never fails.
@@ -71,7 +73,7 @@ func openKey(cmd *cobra.Command, flag, what string) (pci.Signer, error) {
 	}
 	key, err := openKeyFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("--%s: there is no file %s: `bizra keygen --out %s` creates an agent's key, `bizra federation new` the keys of operators", flag, path, words.Shell(path))
+		return nil, fmt.Errorf("--%s: there is no file %s: `bizra keygen --out %s` creates an agent's key, `bizra federation new` the keys of operators", flag, path, format.Shell(path))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--%s: %w", flag, err)

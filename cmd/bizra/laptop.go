@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/install"
 	"github.com/bizra/bizra/service/userdir"
@@ -47,7 +47,7 @@ func writeLaptop(w io.Writer, s *install.Status) {
 		line("service", "running; %s", s.Restarts)
 	}
 	if s.HookBroken != "" {
-		line("hook", "NOT working, so calls of your agents are blocked: %s is missing or not executable", words.Tilde(s.HookBroken))
+		line("hook", "NOT working, so calls of your agents are blocked: %s is missing or not executable", format.Tilde(s.HookBroken))
 		line("", "run `make up` in the folder that you built bizra in, or `bizra down` to stop guarding")
 	}
 	line("governed", "%s", cmp.Or(strings.Join(s.Governed, ", "), "no agent CLI"))
@@ -74,12 +74,12 @@ func writeLaptop(w io.Writer, s *install.Status) {
 	writeDenied(line, s.Denied)
 	switch {
 	case s.Unsent > 0 && s.Process == 0:
-		line("unsent", "%s, waiting for the service", words.Count(s.Unsent, "record", "records"))
+		line("unsent", "%s, waiting for the service", format.Count(s.Unsent, "record", "records"))
 	case s.Unsent > 0:
-		line("unsent", "%s; the oldest is of %s: %s", words.Count(s.Unsent, "record", "records"), s.Oldest.At, visible(strings.ReplaceAll(cmp.Or(s.Oldest.Problem, "-"), "\n", "; ")))
+		line("unsent", "%s; the oldest is of %s: %s", format.Count(s.Unsent, "record", "records"), s.Oldest.At, visible(strings.ReplaceAll(cmp.Or(s.Oldest.Problem, "-"), "\n", "; ")))
 	}
 	if s.Refused > 0 {
-		line("refused", "%s that the ledger does not have in full; `bizra hook status` says where", words.Count(s.Refused, "record", "records"))
+		line("refused", "%s that the ledger does not have in full; `bizra hook status` says where", format.Count(s.Refused, "record", "records"))
 	}
 	if s.WordsOnly {
 		line("memories", "found by their words alone, because the embedding endpoint fails; the log of the region's voter has its error")
@@ -88,7 +88,7 @@ func writeLaptop(w io.Writer, s *install.Status) {
 		line("approvals", "off until an operator registers your key: `bizra join` shows the command")
 	}
 	if s.Waiting > 0 {
-		line("waiting", "%s for your approval: `bizra approvals`", words.Count(s.Waiting, "call", "calls"))
+		line("waiting", "%s for your approval: `bizra approvals`", format.Count(s.Waiting, "call", "calls"))
 	}
 }
 

@@ -15,8 +15,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
@@ -80,10 +81,12 @@ func addCallFilters(c *cobra.Command) {
 // callQuery returns the query from the filters on the command line.
 func callQuery(cmd *cobra.Command, from calls) (q client.ActivityQuery, err error) {
 	text := func(name string) string { return textFlag(cmd, name) }
-	q = client.ActivityQuery{Agent: text("agent"), Person: text("person"), Effect: text("effect"), Decision: text("decision"), By: text("by"), Tool: text("tool"),
-		Session: text("session"), Text: text("text")}
+	q = client.ActivityQuery{
+		Agent: text("agent"), Person: text("person"), Effect: text("effect"), Decision: text("decision"), By: text("by"), Tool: text("tool"),
+		Session: text("session"), Text: text("text"),
+	}
 	for name, at := range map[string]*time.Time{"since": &q.Since, "until": &q.Until, "recorded-since": &q.RecordedSince} {
-		if *at, err = words.ParseTime(text(name), time.Now()); err != nil && text(name) != "" {
+		if *at, err = format.ParseTime(text(name), time.Now()); err != nil && text(name) != "" {
 			return q, usagef("--%s: %w", name, err)
 		}
 	}
@@ -204,7 +207,7 @@ func noteSessionSNR(cmd *cobra.Command, from calls, session string) {
 	if c, err := regionOf(cmd, from); err == nil {
 		defer c.Close()
 		if t := traceOf(cmd, c, session); t.SNR != nil {
-			note(cmd, "%s", words.SessionSNR(t))
+			note(cmd, "%s", describe.SessionSNR(t))
 		}
 	}
 }
@@ -215,7 +218,7 @@ func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []client.Call) {
 		return
 	}
 	details := func(c *client.Call) string {
-		return "`bizra log show " + words.Shell(visible(c.ID)) + nodeOption(cmd) + "`"
+		return "`bizra log show " + format.Shell(visible(c.ID)) + nodeOption(cmd) + "`"
 	}
 	if len(p.table.same) > 0 {
 		note(cmd, "In all rows: %s.", strings.Join(p.table.same, ", "))
@@ -275,7 +278,7 @@ func (p *logPrinter) list(calls ...client.Call) error {
 	}
 	for i := range calls {
 		c := &calls[i]
-		p.table.add(c.ID, callTime(c), cmp.Or(shortFolder(c.Folder), words.Machine(c)), cmp.Or(c.Agent, c.AgentID), cmp.Or(c.Command, c.Tool), mainEffect(c), outcome(c), c.Rule)
+		p.table.add(c.ID, callTime(c), cmp.Or(shortFolder(c.Folder), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID), cmp.Or(c.Command, c.Tool), mainEffect(c), outcome(c), c.Rule)
 	}
 	if first {
 		p.table.fit(p.width)
@@ -286,7 +289,7 @@ func (p *logPrinter) list(calls ...client.Call) error {
 
 // callTime returns when a call ran, and its other time if that differs.
 func callTime(c *client.Call) string {
-	if other := words.OtherTime(c, shortTime); other != "" {
+	if other := describe.OtherTime(c, shortTime); other != "" {
 		return shortTime(c.At) + " (" + other + ")"
 	}
 	return shortTime(c.At)
@@ -306,21 +309,21 @@ func shortTime(text string) string {
 
 const folderShownMax = 20
 
-func shortFolder(path string) string { return cutFront(words.Tilde(path), folderShownMax) }
+func shortFolder(path string) string { return cutFront(format.Tilde(path), folderShownMax) }
 
 func mainEffect(c *client.Call) string {
 	if c.Inference != nil && c.Answered != nil && c.Rule == "" {
-		return c.Inference.Tier + ": " + words.Usage(c.Answered)
+		return c.Inference.Tier + ": " + describe.Usage(c.Answered)
 	}
 	if c.Main == nil {
 		return "none"
 	}
-	return words.Does(*c.Main)
+	return describe.Does(*c.Main)
 }
 
 // outcome returns the decision about a call, and what else stopped it.
 func outcome(c *client.Call) string {
-	text := words.DecisionOf(c)
+	text := describe.DecisionOf(c)
 	switch c.Result {
 	case govern.ResultFailed, govern.ResultRefused:
 		text += ", " + c.Result
@@ -334,7 +337,8 @@ func outcome(c *client.Call) string {
 }
 
 func newLogAgentsCommand() *cobra.Command {
-	c := &cobra.Command{Use: "agents", Short: "Count the calls of each agent", Args: takes(),
+	c := &cobra.Command{
+		Use: "agents", Short: "Count the calls of each agent", Args: takes(),
 		Long: `agents lists the agents whose calls the filters select, those with most calls first.`,
 		Example: `  bizra log agents --effect production --since 7d
   bizra log agents --decision stopped --node http://10.0.0.7:8420 --token "$TOKEN"`,
@@ -361,7 +365,8 @@ func newLogAgentsCommand() *cobra.Command {
 				t.fit(terminalWidth(cmd.OutOrStdout()))
 				fmt.Fprint(w, t.text())
 			})
-		})}
+		}),
+	}
 	addCallFilters(c)
 	return c
 }

@@ -12,15 +12,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 func newLogShowCommand() *cobra.Command {
-	c := &cobra.Command{Use: "show N|ID", Short: "Show everything about one call", Args: takes("a number (1 is the newest call) or an id"),
+	c := &cobra.Command{
+		Use: "show N|ID", Short: "Show everything about one call", Args: takes("a number (1 is the newest call) or an id"),
 		Long: `show prints what one call would do, the decision and its reason, who approved it, its place in the ledger, which regions
 have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the index of the call's entry.`,
 		Example: "  bizra log show 1",
@@ -30,7 +32,8 @@ have confirmed it, and how to verify that. With --node or $BIZRA_NODE, N is the 
 				return err
 			}
 			return runLogShow(cmd, from, args[0])
-		}}
+		},
+	}
 	addCallSource(c)
 	return c
 }
@@ -59,7 +62,7 @@ func runLogShow(cmd *cobra.Command, from calls, name string) error {
 	s := &shownCall{Details: calllog.Details{Call: &one[0], ConfirmedBy: []string{}}, node: nodeOption(cmd), width: terminalWidth(cmd.OutOrStdout())}
 	if l, ok := from.(*calllog.Log); ok {
 		if usual, err := targets(cmd); err == nil && len(namedNodes(cmd)) == 0 && !slices.Contains(l.Governor.Config.Nodes, usual[0]) {
-			s.node = " --node " + words.Shell(strings.Join(l.Governor.Config.Nodes, ","))
+			s.node = " --node " + format.Shell(strings.Join(l.Governor.Config.Nodes, ","))
 		}
 		if err := s.AddRecord(l); err != nil {
 			return err
@@ -112,7 +115,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 	line("call", "%s, %s", s.ID, s.times())
 	line("agent", "%s, for %s", s.AgentID, cmp.Or(s.Person, "-"))
 	line("subagent", "%s", s.Subagent)
-	line("folder", "%s", words.Tilde(s.Folder))
+	line("folder", "%s", format.Tilde(s.Folder))
 	line("tool", "%s", s.Tool)
 	line("input", "%s", s.Input)
 	s.writeModel(line)
@@ -125,7 +128,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 		if i > 0 {
 			name = " "
 		}
-		line(name, "%s%s", words.Does(e), source)
+		line(name, "%s%s", describe.Does(e), source)
 	}
 	line("declared", "%s", s.Declared)
 	line("version", "%s", s.Definition)
@@ -180,7 +183,7 @@ func (s *shownCall) writeModel(line func(name, format string, args ...any)) {
 	if a == nil {
 		return
 	}
-	line("tokens", "%s", words.Usage(a))
+	line("tokens", "%s", describe.Usage(a))
 	if a.FirstTokenMillis != nil {
 		line("latency", "%v to the first token", time.Duration(*a.FirstTokenMillis)*time.Millisecond)
 	}

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/calllog"
 )
 
@@ -26,7 +26,7 @@ func TestLogShowsBothTimes(t *testing.T) {
 			t.Errorf("listed as %q and shown as %q, want %q and %q", listed, shown, c.listed, c.show)
 		}
 	}
-	if past, ahead := words.LogTime(at(7, 0)), words.LogTime(time.Now().AddDate(1, 0, 0).Format(time.RFC3339)); past != at(7, 0) || !strings.Contains(ahead, "ahead of this clock") {
+	if past, ahead := describe.LogTime(at(7, 0)), describe.LogTime(time.Now().AddDate(1, 0, 0).Format(time.RFC3339)); past != at(7, 0) || !strings.Contains(ahead, "ahead of this clock") {
 		t.Errorf("log times are shown as %q and %q, want a remark on the second only", past, ahead)
 	}
 }

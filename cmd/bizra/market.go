@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 func newMarketCommand() *cobra.Command {
@@ -29,11 +29,13 @@ Amounts are in credits, such as 2.5; docs/reference/market.md has the rules.`,
 }
 
 func newMarketShowCommand() *cobra.Command {
-	return readFlags(&cobra.Command{Use: "show", Short: "Show the state of the market", Args: takes(), Example: "  bizra market show\n  bizra market show --json",
+	return readFlags(&cobra.Command{
+		Use: "show", Short: "Show the state of the market", Args: takes(), Example: "  bizra market show\n  bizra market show --json",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Market, error) {
 			m, err := c.Market(cmd.Context())
 			return m, ifNotFound(err, "the region has no market: an operator can create one with `bizra federation amend --market-supply`")
-		}, printMarket)})
+		}, printMarket),
+	})
 }
 
 func printMarket(w io.Writer, m *client.Market) {
@@ -46,7 +48,7 @@ func printMarket(w io.Writer, m *client.Market) {
 	if m.Holders > 0 { // otherwise any price passes
 		fmt.Fprintf(w, "newcomer\ta first licence always passes the Gini limit at a price from %s to %s credits\n", credits(m.Newcomer.Least), credits(m.Newcomer.Sure))
 	}
-	fmt.Fprintf(w, "as of\t%s\n", words.LogTime(m.LogTime.String()))
+	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(m.LogTime.String()))
 	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS A UNIT")
 	for _, r := range m.Resources {
 		fmt.Fprintf(w, "%s\t%d\t%d\t%d\t%s\n", r.Resource, r.Capacity, r.Issued, max(0, r.Capacity-r.Issued), credits(r.Price))
@@ -59,7 +61,8 @@ func credits(micro int64) string { return market.FormatCredits(micro) }
 func share(ppm int64) string { return market.FormatCredits(ppm) }
 
 func newMarketHoldersCommand() *cobra.Command {
-	c := readFlags(&cobra.Command{Use: "holders [OWNER]", Short: "List owners and what they hold, or show one of them", Args: takesAtMost("an owner"),
+	c := readFlags(&cobra.Command{
+		Use: "holders [OWNER]", Short: "List owners and what they hold, or show one of them", Args: takesAtMost("an owner"),
 		Example: "  bizra market holders\n  bizra market holders acme --json",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, args []string) (*client.Holders, error) {
 			if len(args) == 1 {
@@ -77,7 +80,8 @@ func newMarketHoldersCommand() *cobra.Command {
 			for _, h := range all.Holders {
 				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", h.Owner, credits(h.Balance), credits(h.Declared), h.Taxed, cmp.Or(numbers(h.Licences), "-"))
 			}
-		})})
+		}),
+	})
 	addPageFlags(c)
 	c.Flags().String("after", "", "start after this owner")
 	return c
@@ -88,7 +92,8 @@ func numbers(list []int64) string {
 }
 
 func newMarketLicencesCommand() *cobra.Command {
-	c := readFlags(&cobra.Command{Use: "licences", Short: "List the licences and their prices", Args: takes(),
+	c := readFlags(&cobra.Command{
+		Use: "licences", Short: "List the licences and their prices", Args: takes(),
 		Long: "licences lists what can be bought, the cheapest unit first.", Example: "  bizra market licences --resource gpu",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Licences, error) {
 			resource := textFlag(cmd, "resource")
@@ -113,7 +118,8 @@ func newMarketLicencesCommand() *cobra.Command {
 				return cmp.Or(strings.Compare(a.Resource, b.Resource), cmp.Compare(unitPrice(a), unitPrice(b)))
 			})
 			return all, nil
-		}, printLicences)})
+		}, printLicences),
+	})
 	c.Flags().String("resource", "", "list only licences for this resource")
 	return c
 }
@@ -134,7 +140,8 @@ func resourceNames() string {
 }
 
 func newMarketEpochsCommand() *cobra.Command {
-	c := readFlags(&cobra.Command{Use: "epochs", Short: "List the hourly settlements, newest first", Args: takes(), Example: "  bizra market epochs --limit 24",
+	c := readFlags(&cobra.Command{
+		Use: "epochs", Short: "List the hourly settlements, newest first", Args: takes(), Example: "  bizra market epochs --limit 24",
 		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Epochs, error) {
 			all := &client.Epochs{Epochs: []client.Epoch{}}
 			return all, eachPage(cmd, new(int64), func(from *int64, limit int) (*int64, error) {
@@ -142,7 +149,8 @@ func newMarketEpochsCommand() *cobra.Command {
 				all.Epochs, all.Next = append(all.Epochs, page.Epochs...), page.Next
 				return page.Next, err
 			})
-		}, printEpochs)})
+		}, printEpochs),
+	})
 	addPageFlags(c)
 	return c
 }
@@ -154,7 +162,7 @@ func printEpochs(w io.Writer, all *client.Epochs) {
 		if e.Cap > 0 {
 			level = credits(e.Cap)
 		}
-		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%d\n", e.Number, words.LogTime(e.Time.String()), e.Holders, credits(e.Declared), share(e.GiniBefore), share(e.GiniAfter),
+		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%d\n", e.Number, describe.LogTime(e.Time.String()), e.Holders, credits(e.Declared), share(e.GiniBefore), share(e.GiniAfter),
 			level, e.Lapsed, e.Revoked, credits(e.Each), e.Index)
 	}
 }

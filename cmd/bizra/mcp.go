@@ -9,13 +9,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/service/attach"
-	"github.com/bizra/bizra/service/hook/relay"
 	"github.com/bizra/bizra/service/mcp"
 )
 
 func newMCPCommand() *cobra.Command {
-	c := &cobra.Command{Use: "mcp [flags] -- COMMAND…", Short: "Judge and record the tool calls that a client sends to an MCP server",
+	c := &cobra.Command{
+		Use: "mcp [flags] -- COMMAND…", Short: "Judge and record the tool calls that a client sends to an MCP server",
 		Long: `Put "bizra mcp --" before a server's command in the settings of an MCP client. For a remote server, give --url in place
 of the command. The client uses standard input and output in both cases.
 
@@ -29,7 +30,8 @@ needs a person is answered at once with an id for "bizra approve". docs/guides/m
 			}
 			return nil
 		},
-		RunE: runMCP}
+		RunE: runMCP,
+	}
 	c.Flags().SetInterspersed(false)
 	c.Flags().String("name", "", "the server's name in rules, declarations and the log (default: from the command or the URL)")
 	c.Flags().String("home", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
@@ -48,14 +50,16 @@ func runMCP(cmd *cobra.Command, args []string) (err error) {
 	}
 	folder, err := os.Getwd()
 	if home := textFlag(cmd, "home"); err == nil && home != "" {
-		err = os.Setenv(relay.EnvHome, home)
+		err = os.Setenv(userhome.Env, home)
 	}
 	if err != nil {
 		return err
 	}
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE, syscall.SIGHUP) // record the last results after the client has gone
 	g := attach.Open(cmd.Context(), os.Stderr)
-	err = mcp.Run(cmd.Context(), mcp.Options{Governor: g, Server: server, Name: cmp.Or(textFlag(cmd, "name"), mcp.DefaultName(address, args)),
-		Folder: folder, Bases: mcp.FoldersIn(args), In: os.Stdin, Out: os.Stdout, Err: os.Stderr})
+	err = mcp.Run(cmd.Context(), mcp.Options{
+		Governor: g, Server: server, Name: cmp.Or(textFlag(cmd, "name"), mcp.DefaultName(address, args)),
+		Folder: folder, Bases: mcp.FoldersIn(args), In: os.Stdin, Out: os.Stdout, Err: os.Stderr,
+	})
 	return errors.Join(err, g.Close(cmd.Context()))
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -29,14 +29,16 @@ const (
 )
 
 func newMemoryCommand() *cobra.Command {
-	c := &cobra.Command{Use: "memory [WORDS]", Short: "Search what your agents remember, add to it, and forget", Args: cobra.ArbitraryArgs,
+	c := &cobra.Command{
+		Use: "memory [WORDS]", Short: "Search what your agents remember, add to it, and forget", Args: cobra.ArbitraryArgs,
 		Long: `memory searches the memories of this project, your own and those of teams, the best first. Without words, it lists the newest.
 With --node or $BIZRA_NODE, it searches all that your token may read there. docs/guides/memory.md is the guide.`,
 		Example: `  bizra memory add "The tests need Postgres: run docker compose up db first."
   bizra memory testing with postgres
   bizra memory -- add a column    # words that begin like a command
   bizra memory forget 7564d2a1`,
-		RunE: runRecall}
+		RunE: runRecall,
+	}
 	addNodeFlag(c)
 	addTokenFlag(c)
 	restrict(c, "limit", c.Flags().Int("limit", 10, "maximum number to print"), "it must be at least 1", atLeast(1))
@@ -111,13 +113,15 @@ func writeMemories(cmd *cobra.Command, w io.Writer, list ...client.Memory) {
 }
 
 func newMemoryAddCommand() *cobra.Command {
-	c := &cobra.Command{Use: "add [TEXT]", Short: "Store a memory", Args: takesAtMost("the text in quotes"),
+	c := &cobra.Command{
+		Use: "add [TEXT]", Short: "Store a memory", Args: takesAtMost("the text in quotes"),
 		Long: `add masks the secrets in a text and stores it. Without TEXT, it reads standard input, which keeps the text out of your shell's
 history. For a team's scope, it asks for the passphrase of your approver key. The region's readers and operators can read every scope.`,
 		Example: `  bizra memory add "The tests need Postgres."
   bizra memory add "The tests need Postgres 17." --replaces 7564d2a1
   bizra memory add --scope team:shop --until 2027-03-01 < freeze.txt`,
-		RunE: withHome(runRemember)}
+		RunE: withHome(runRemember),
+	}
 	c.Flags().String("scope", memory.ScopeProject, "who reads it: "+scopeHelp)
 	c.Flags().String("replaces", "", "id of the memory that this one corrects")
 	c.Flags().String("until", "", "when it expires: a date such as 2027-03-01, or a time from now such as 3d")
@@ -128,7 +132,7 @@ history. For a team's scope, it asks for the passphrase of your approver key. Th
 func noteOf(cmd *cobra.Command, args []string) (n memory.Note, err error) {
 	n = memory.Note{Text: strings.Join(args, ""), Scope: textFlag(cmd, "scope"), Replaces: textFlag(cmd, "replaces"), Sources: listFlag(cmd, "source")}
 	until := textFlag(cmd, "until")
-	if d, err := words.ParseDuration(until); err == nil {
+	if d, err := format.ParseDuration(until); err == nil {
 		n.Until = time.Now().Add(d)
 	} else if n.Until, err = time.ParseInLocation(time.DateOnly, until, time.Local); err != nil && until != "" {
 		return n, usagef("--until %q: it must be a date such as 2027-03-01, or a time such as 3d", until)
@@ -190,7 +194,8 @@ func approveMemory(cmd *cobra.Command, h *govern.Governor, id string) error {
 }
 
 func newMemoryShowCommand() *cobra.Command {
-	c := &cobra.Command{Use: "show ID", Short: "Show who wrote a memory, from what, and its history", Args: takes("the id of a memory, or its first digits"),
+	c := &cobra.Command{
+		Use: "show ID", Short: "Show who wrote a memory, from what, and its history", Args: takes("the id of a memory, or its first digits"),
 		Example: "  bizra memory show 7564d2a1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			m, err := readMemory(cmd, func(s *memory.Store) (*client.MemoryHistory, error) { return s.History(cmd.Context(), args[0]) },
@@ -199,7 +204,8 @@ func newMemoryShowCommand() *cobra.Command {
 				return err
 			}
 			return show(cmd, m, func(w io.Writer) { writeHistory(cmd, w, m) })
-		}}
+		},
+	}
 	addNodeFlag(c)
 	addTokenFlag(c)
 	return c
@@ -229,7 +235,8 @@ func writeHistory(cmd *cobra.Command, w io.Writer, m *client.MemoryHistory) {
 }
 
 func newMemoryForgetCommand() *cobra.Command {
-	c := &cobra.Command{Use: "forget ID", Short: "Erase a memory and its earlier versions", Args: takes("the id of a memory, or its first digits"),
+	c := &cobra.Command{
+		Use: "forget ID", Short: "Erase a memory and its earlier versions", Args: takes("the id of a memory, or its first digits"),
 		Long: `forget erases a memory of yours or of your agents from every voter of the region. With --operator-key, it erases anybody's, on any node.
 The agent CLI's own transcripts keep the text, and so does a backup until its next run.`,
 		Example: `  bizra memory forget 7564d2a1
@@ -244,7 +251,8 @@ The agent CLI's own transcripts keep the text, and so does a backup until its ne
 				}
 				return showf(cmd, map[string]string{"forgotten": args[0]}, "forgotten\nThe agent CLI's own transcripts may still have the text, and a backup has it until its next run.\n")
 			})(cmd, args)
-		}}
+		},
+	}
 	addOperatorFlags(c)
 	addTokenFlag(c)
 	return c

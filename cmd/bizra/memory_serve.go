@@ -6,19 +6,21 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/service/mcp"
 	"github.com/bizra/bizra/service/memory"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 func newMemoryServeCommand() *cobra.Command {
-	c := &cobra.Command{Use: "serve", Short: "Give an MCP client the tools remember, recall and forget", Args: takes(),
+	c := &cobra.Command{
+		Use: "serve", Short: "Give an MCP client the tools remember, recall and forget", Args: takes(),
 		Long: `serve is an MCP server on standard input and output. The project is that of the folder in which the client starts it.
 "bizra up --memory" adds it to your agent CLIs. In another client, name the server bizra: only under that name does the log
 leave out the words of memories.`,
 		Example: "  bizra memory serve --agent cursor",
-		RunE:    runMemoryServe}
+		RunE:    runMemoryServe,
+	}
 	c.Flags().String("agent", "mcp", "kind of agent, whose key signs the memories")
 	c.Flags().String("home", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
 	return c
@@ -27,7 +29,7 @@ leave out the words of memories.`,
 func runMemoryServe(cmd *cobra.Command, _ []string) error {
 	folder, err := os.Getwd()
 	if home := textFlag(cmd, "home"); err == nil && home != "" {
-		err = os.Setenv(relay.EnvHome, home)
+		err = os.Setenv(userhome.Env, home)
 	}
 	if err != nil {
 		return err

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/calllog"
 	"github.com/bizra/bizra/service/gateway"
@@ -99,7 +99,7 @@ func (s *shownModels) writeTo(w io.Writer) {
 	if s.Spending != nil {
 		for _, o := range s.Spending.Owners {
 			if len(o.Days) > 0 && strings.HasPrefix(o.Days[0].Day.String(), time.Now().UTC().Format(time.DateOnly)) {
-				line("today", "%s and $%s, by %s", words.Count(o.Days[0].Spent.Tokens, "token", "tokens"), credits(o.Days[0].Spent.Cost),
+				line("today", "%s and $%s, by %s", format.Count(o.Days[0].Spent.Tokens, "token", "tokens"), credits(o.Days[0].Spent.Cost),
 					strings.Replace(o.Owner, ":self-registered", "the agents that registered themselves", 1))
 			}
 		}
@@ -111,16 +111,18 @@ func (s *shownModels) writeTo(w io.Writer) {
 }
 
 func describeServer(s models.Status) string {
-	return fmt.Sprintf("%s at %s with %s", cmp.Or(s.Kind, "a server"), s.Address, words.Count(len(s.Models), "model", "models"))
+	return fmt.Sprintf("%s at %s with %s", cmp.Or(s.Kind, "a server"), s.Address, format.Count(len(s.Models), "model", "models"))
 }
 
 func newModelsAddCommand() *cobra.Command {
-	c := &cobra.Command{Use: "add [URL]", Short: "Confirm a server of models, so that it gets requests", Args: takesAtMost("a URL"),
+	c := &cobra.Command{
+		Use: "add [URL]", Short: "Confirm a server of models, so that it gets requests", Args: takesAtMost("a URL"),
 		Long: `add writes a server into ~/.bizra/models.yaml, and signs the file with your passphrase. Without a URL, it looks for llama.cpp
 on port 8080 and Ollama on port 11434. It asks first, because a port of this machine may be a tunnel to another one.
 
 For a backend with a key or with prices, edit the file and run "bizra hook sign".`,
-		Example: "  bizra models add\n  bizra models add http://gpu.internal:8000 --tier local --name team", RunE: withHome(runModelsAdd)}
+		Example: "  bizra models add\n  bizra models add http://gpu.internal:8000 --tier local --name team", RunE: withHome(runModelsAdd),
+	}
 	c.Flags().String("tier", models.Edge, "edge for this machine, or local for your team's server")
 	c.Flags().String("name", "", "the backend's name (default: llama, ollama, or the tier)")
 	c.Flags().Bool("yes", false, "do not ask whether the tier is right")
@@ -158,11 +160,13 @@ func runModelsAdd(cmd *cobra.Command, g *govern.Governor, args []string) error {
 }
 
 func newModelsWhyCommand() *cobra.Command {
-	return &cobra.Command{Use: "why [ID|MODEL]", Short: "Say why a request went to its backend, or where a model's name would go", Args: takesAtMost("an id or a model"),
+	return &cobra.Command{
+		Use: "why [ID|MODEL]", Short: "Say why a request went to its backend, or where a model's name would go", Args: takesAtMost("an id or a model"),
 		Long: `why explains the newest request to a model, or the one with the ID from "bizra log" or from the header Bizra-Proof.
 With the name of a model or an alias, it lists the backends in the order in which the gateway would try them. The rules may
 still refuse each of them.`,
-		Example: "  bizra models why\n  bizra models why m3xk7q2a\n  bizra models why fast", RunE: withHome(runModelsWhy)}
+		Example: "  bizra models why\n  bizra models why m3xk7q2a\n  bizra models why fast", RunE: withHome(runModelsWhy),
+	}
 }
 
 func runModelsWhy(cmd *cobra.Command, g *govern.Governor, args []string) error {

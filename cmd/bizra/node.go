@@ -16,7 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/bizra/bizra/internal/asynclog"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/daemon"
 	"github.com/bizra/bizra/service/userdir"
@@ -24,7 +24,8 @@ import (
 
 func newNodeCommand() *cobra.Command {
 	given := daemon.NewOptions()
-	c := &cobra.Command{Use: "node (--join MULTIADDR | --home DIR)", Short: "Run a node, or join a network as a new one", Args: takes(),
+	c := &cobra.Command{
+		Use: "node (--join MULTIADDR | --home DIR)", Short: "Run a node, or join a network as a new one", Args: takes(),
 		Long: `node runs a node.
 
 With --join alone, it joins the region of the node at that address as a member: it makes a home, chooses free ports, fetches the
@@ -45,7 +46,8 @@ of the first one. Later starts need no --join.`,
   bizra node --home demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421
   bizra node --home demo/eu-2 --listen /ip4/127.0.0.1/tcp/4422 --http 127.0.0.1:8422 \
       --join /ip4/127.0.0.1/tcp/4421/p2p/12D3KooW…`,
-		RunE: func(cmd *cobra.Command, _ []string) error { return runNode(cmd, given) }}
+		RunE: func(cmd *cobra.Command, _ []string) error { return runNode(cmd, given) },
+	}
 	c.Flags().SortFlags = false
 	c.Flags().AddFlagSet(given.Flags())
 	return c
@@ -53,12 +55,14 @@ of the first one. Later starts need no --join.`,
 
 func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 	given.Note = noter(cmd)
-	d, err := daemon.Start(cmd.Context(), given, daemon.Program{Version: programVersion(),
-		NewLog: func(level slog.Leveler) *slog.Logger { return newLogger(cmd, level) },
+	d, err := daemon.Start(cmd.Context(), given, daemon.Program{
+		Version: programVersion(),
+		NewLog:  func(level slog.Leveler) *slog.Logger { return newLogger(cmd, level) },
 		Homes: func() (string, error) {
 			user, err := userdir.FindToChange()
 			return user.Path(userdir.Nodes), err
-		}})
+		},
+	})
 	if err != nil {
 		return err
 	}
@@ -87,14 +91,14 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 	result := map[string]any{"federation": s.Federation, "region": s.Region, "digest": s.Document.Digest, "home": dir, "ready": s.Ready, "entries": s.Ledger.Size}
 	return show(cmd, result, func(w io.Writer) {
 		is := "is a member of"
-		ledger := fmt.Sprintf("%s checked; new ones follow as they are committed", words.Count(s.Ledger.Size, "entry", "entries"))
+		ledger := fmt.Sprintf("%s checked; new ones follow as they are committed", format.Count(s.Ledger.Size, "entry", "entries"))
 		if !s.Ready {
 			is, ledger = "is not ready yet in", s.Reason
 		}
 		fmt.Fprintf(w, "\nThis node %s region %s of federation %s. A member answers reads and forwards proofs, but does not vote.\n\n", is, s.Region, s.Federation)
-		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  home\t%s\n\n", s.Document.Version, s.Document.Digest, ledger, words.Tilde(dir))
+		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  home\t%s\n\n", s.Document.Version, s.Document.Digest, ledger, format.Tilde(dir))
 		if url := n.HTTPAddress(); url != "" {
-			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra peers --node %[1]s\n\n", words.Shell(url))
+			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra peers --node %[1]s\n\n", format.Shell(url))
 		}
 		fmt.Fprintln(w, "Ctrl-C stops it. The same command starts it again, with the same identity and ledger.")
 	})

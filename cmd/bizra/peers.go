@@ -8,18 +8,20 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
 func newPeersCommand() *cobra.Command {
-	c := &cobra.Command{Use: "peers", Short: "List the nodes that a node knows, with their state and score", Args: takes(),
+	c := &cobra.Command{
+		Use: "peers", Short: "List the nodes that a node knows, with their state and score", Args: takes(),
 		Long: `peers lists the nodes that a node knows, connected or not. STATE comes from heartbeats: alive, suspect, left or unknown. A SCORE
 below 0 means that the peer misbehaved. The lines below the table give the reasons.
 
 "bizra node --join" and "bizra join" accept an ADDRESS as it is. Its last part is the peer ID.`,
 		Example: "  bizra peers\n  bizra peers --json",
-		RunE:    shows((*client.Client).Peers, printPeers)}
+		RunE:    shows((*client.Client).Peers, printPeers),
+	}
 	addNodeFlag(c)
 	return c
 }
@@ -45,7 +47,7 @@ func printPeers(w io.Writer, peers *client.Peers) {
 		if r.Seen != "" {
 			heard = ", as of " + r.Seen
 		}
-		fmt.Fprintf(w, "region %s: %s alive, %d suspect, %d left%s\n", r.Region, words.Count(r.Alive, "node", "nodes"), r.Suspect, r.Left, heard)
+		fmt.Fprintf(w, "region %s: %s alive, %d suspect, %d left%s\n", r.Region, format.Count(r.Alive, "node", "nodes"), r.Suspect, r.Left, heard)
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -53,7 +53,7 @@ func nodeOption(cmd *cobra.Command) string {
 	if !cmd.Flags().Changed("node") {
 		return ""
 	}
-	return " --node " + words.Shell(strings.Join(namedNodes(cmd), ","))
+	return " --node " + format.Shell(strings.Join(namedNodes(cmd), ","))
 }
 
 // targets returns the nodes that a command uses: those that the user named, otherwise the user's service, otherwise the default.
@@ -94,8 +94,10 @@ func dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
 	if isMultiaddr(nodes) {
 		return nil, usagef("--node %s: this command needs HTTP: give the node's URL, which `bizra node` prints when it starts", nodes[0])
 	}
-	cfg := client.Config{URLs: nodes, RetriesMax: retriesMax, Stale: textFlag(cmd, "stale") == "true", UserAgent: userAgent(), OnPause: sayOnce(cmd),
-		Token: cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)), Keys: func() []pci.Signer { return ownKeys(cmd, nodes) }}
+	cfg := client.Config{
+		URLs: nodes, RetriesMax: retriesMax, Stale: textFlag(cmd, "stale") == "true", UserAgent: userAgent(), OnPause: sayOnce(cmd),
+		Token: cmp.Or(tokenOf(cmd), os.Getenv(tokenVariable)), Keys: func() []pci.Signer { return ownKeys(cmd, nodes) },
+	}
 	c, err := client.New(cfg)
 	if err != nil {
 		return nil, usage.Mark(err)

@@ -9,9 +9,9 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // receiptPrinter prints receipts for a person.
@@ -72,7 +72,7 @@ func (p *receiptPrinter) writeGates(r *client.Receipt, env *pci.Envelope, line f
 	e := entryOf(r, env)
 	for _, name := range []string{"proof", "claims", "NTU", "rules", "FATE", "step", "budget", "licence"} { // in the order in which a proof meets them
 		gate := client.Gate(strings.ToLower(name))
-		found := words.Found(e, gate).String()
+		found := describe.Found(e, gate).String()
 		if gate != stop {
 			if found != "" {
 				line(fmt.Sprintf("  %-10s ✓", name), found)
@@ -84,7 +84,7 @@ func (p *receiptPrinter) writeGates(r *client.Receipt, env *pci.Envelope, line f
 			line(head, found)
 			head = ""
 		}
-		line(head, p.names.Replace(words.Advice(r)))
+		line(head, p.names.Replace(describe.Advice(r)))
 		code := r.Name
 		if r.Index != nil { // without an entry, the reason is a part of the message
 			code += ", " + r.Reason
@@ -118,8 +118,10 @@ func subject(env *pci.Envelope) string {
 // entryOf returns the parts of a proof that the gates judge.
 func entryOf(r *client.Receipt, env *pci.Envelope) *client.Entry {
 	data := env.Payload.Data
-	e := &client.Entry{Receipt: r, To: data.At("to").String(), Claims: &client.Claims{SNR: env.Metadata.SNRScore, Ihsan: env.Metadata.IhsanScore},
-		Sent: &client.Sent{Effects: effect.Read(pci.ReadObject(data))}}
+	e := &client.Entry{
+		Receipt: r, To: data.At("to").String(), Claims: &client.Claims{SNR: env.Metadata.SNRScore, Ihsan: env.Metadata.IhsanScore},
+		Sent: &client.Sent{Effects: effect.Read(pci.ReadObject(data))},
+	}
 	e.Claims.ReadResource(data)
 	return e
 }

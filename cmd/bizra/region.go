@@ -11,16 +11,18 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/userfile"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/offline"
-	"github.com/bizra/bizra/sdk/go/backup"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newRegionCommand() *cobra.Command {
-	recovering := &cobra.Command{Use: "recover --home DIR --operator-key FILE", Short: "Continue from one voter's disk after most disks were lost", Args: takes(),
+	recovering := &cobra.Command{
+		Use: "recover --home DIR --operator-key FILE", Short: "Continue from one voter's disk after most disks were lost", Args: takes(),
 		Long: `recover makes the voter whose home is DIR the only voter of its region. Use it when most of the
 region's disks are lost for good. While most of its voters can still be started, start them instead:
 nothing is lost then.
@@ -40,7 +42,8 @@ Run it on the voter with the longest ledger, and on one only. If it is interrupt
 If no voter is left, use the home of a member, or one that "bizra restore" made from a backup.`,
 		Example: `  bizra region recover --home demo/eu-1 --operator-key operators/eu.key
   bizra region recover --home demo/eu-1 --operator-key operators/eu.key --yes --json`,
-		RunE: runRegionRecover}
+		RunE: runRegionRecover,
+	}
 	neededFlag(recovering, "home", "the home of the voter that still has its disk, or of a member if none has", "name the home of the voter that still has its disk")
 	recovering.Flags().String("operator-key", "", "key file of an operator of the region")
 	recovering.Flags().StringArray("cosigner", nil, "key `file` of another operator, if the region needs several; may be repeated")
@@ -48,7 +51,8 @@ If no voter is left, use the home of a member, or one that "bizra restore" made 
 	recovering.Flags().String("backup", "", "backup with the texts of the region, if the home was restored from one")
 	recovering.Flags().Bool("yes", false, "continue without asking")
 	addLogFlag(recovering, "error")
-	readmitting := &cobra.Command{Use: "readmit --home DIR --node URL --out FILE", Short: "Write the document with which the other regions readmit this one", Args: takes(),
+	readmitting := &cobra.Command{
+		Use: "readmit --home DIR --node URL --out FILE", Short: "Write the document with which the other regions readmit this one", Args: takes(),
 		Long: `readmit writes the next version of the federation document, with new keys for the region of a voter that runs. The region then
 continues that voter's ledger. Use it for a region that was recovered, or that is in evidence because it signed two contradicting
 statements.
@@ -58,7 +62,8 @@ The new keys are in the voter's home. The document says which entries the region
 Never readmit a region that works. It would forget what it voted for, which counts as a fault.`,
 		Example: `  bizra region readmit --home demo/eu-1 --node http://10.0.0.11:8420 --out readmit-eu.json
   bizra federation propose readmit-eu.json --operator-key operators/us.key   # an operator of another region`,
-		RunE: runRegionReadmit}
+		RunE: runRegionReadmit,
+	}
 	neededFlag(readmitting, "home", "the home of the voter whose ledger the region continues", "name the home of the voter whose ledger the region continues")
 	addNodeFlag(readmitting)
 	readmitting.Flags().String("federation", "", "the federation document that the other regions use, if the node does not have it yet")
@@ -108,7 +113,7 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 	}
 	return showf(cmd, summarise(next, out),
 		"document     %s, version %d\nkeeps        the first %d entries of the ledger, which are certified\nnew keys     in %s\n\nAn operator of another region proposes it:  bizra federation propose %s --operator-key FILE\n",
-		out, next.Version, keeps.Entries, dir, words.Shell(out))
+		out, next.Version, keeps.Entries, dir, format.Shell(out))
 }
 
 // givenBack warns that a lost entry no longer takes away what it took.
@@ -163,17 +168,17 @@ func runRegionRecover(cmd *cobra.Command, _ []string) (err error) {
 	as, keys := fmt.Sprintf(" as generation %d", r.Report.Generation), ""
 	if r.Report.Generation == 0 {
 		as = ""
-		keys = fmt.Sprintf("Get new keys:      bizra region readmit --home %s --out readmit.json\n\nUntil the other regions adopt that document, this one accepts proofs but signs nothing.\n", words.Shell(dir))
+		keys = fmt.Sprintf("Get new keys:      bizra region readmit --home %s --out readmit.json\n\nUntil the other regions adopt that document, this one accepts proofs but signs nothing.\n", format.Shell(dir))
 	}
 	return showf(cmd, r.Report, "region %s continues%s with %d entries; its only voter is %s\n\nStart it:          bizra node --home %s\nThen add voters:   bizra voter add --help\n%s",
-		r.Report.Region, as, r.Report.Entries, r.Report.Survivor, words.Shell(dir), keys)
+		r.Report.Region, as, r.Report.Entries, r.Report.Survivor, format.Shell(dir), keys)
 }
 
 // describeRecovery prints the state from which the region would continue.
 func describeRecovery(out io.Writer, r *offline.RecoveryReport) error {
 	w := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
 	fmt.Fprintf(w, "region\t%s of %s\n", r.Region, r.Federation)
-	fmt.Fprintf(w, "continues with\t%d entries, the last of %s\n", r.Entries, words.LogTime(r.LogTime))
+	fmt.Fprintf(w, "continues with\t%d entries, the last of %s\n", r.Entries, describe.LogTime(r.LogTime))
 	if r.Entries > r.Own {
 		fmt.Fprintf(w, "\t%d of them were not in this voter's state, but in its log or on other nodes\n", r.Entries-r.Own)
 	}

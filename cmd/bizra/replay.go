@@ -13,11 +13,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook"
 	"github.com/bizra/bizra/service/hook/agentcli"
-	"github.com/bizra/bizra/service/hook/relay"
 )
 
 func newReplayCommand() *cobra.Command {
@@ -49,7 +50,7 @@ func runReplay(cmd *cobra.Command, paths []string) error {
 		return err
 	}
 	h := hook.History{Judge: govern.NewJudge(policy), List: boolFlag(cmd, "list")}
-	h.Own, _ = relay.HomeDir() // without one, the guard knows only ~/.bizra
+	h.Own, _ = userhome.Dir() // without one, the guard knows only ~/.bizra
 	if folder := textFlag(cmd, "folder"); folder != "" {
 		if info, err := os.Stat(folder); err != nil || !info.IsDir() || len(paths) == 0 {
 			return usagef("--folder needs a folder that exists, and the transcripts of its project, as in: bizra replay --folder shop old/*.jsonl")
@@ -80,16 +81,16 @@ func writeReplay(w io.Writer, r *hook.Report) {
 	rate := func(n int) string {
 		return fmt.Sprintf("%d (%.1f in 1,000)", n, 1000*float64(n)/float64(max(1, r.Calls)))
 	}
-	fmt.Fprintf(w, "calls    %d in %s\nasked    %s\ndenied   %s\n", r.Calls, words.Count(r.Transcripts, "transcript", "transcripts"), rate(r.Asked), rate(r.Denied))
+	fmt.Fprintf(w, "calls    %d in %s\nasked    %s\ndenied   %s\n", r.Calls, format.Count(r.Transcripts, "transcript", "transcripts"), rate(r.Asked), rate(r.Denied))
 	if r.Unseen > 0 {
-		fmt.Fprintf(w, "unseen   %s of Codex, counted as allowed: input for a running program, or a script that calls tools\n", words.Count(r.Unseen, "call", "calls"))
+		fmt.Fprintf(w, "unseen   %s of Codex, counted as allowed: input for a running program, or a script that calls tools\n", format.Count(r.Unseen, "call", "calls"))
 	}
 	if r.Skipped > 0 {
-		fmt.Fprintf(w, "skipped  %s: broken, or longer than %d MiB\n", words.Count(r.Skipped, "line", "lines"), agentcli.EventBytesMax>>20)
+		fmt.Fprintf(w, "skipped  %s: broken, or longer than %d MiB\n", format.Count(r.Skipped, "line", "lines"), agentcli.EventBytesMax>>20)
 	}
 	if gone := slices.Sorted(maps.Keys(r.Missing)); len(gone) > 0 {
 		most := slices.MaxFunc(gone, func(a, b string) int { return r.Missing[a] - r.Missing[b] })
-		fmt.Fprintf(w, "missing  %s, such as %s; calls there were judged without their files\n", words.Count(len(gone), "folder", "folders"), visible(words.Tilde(most)))
+		fmt.Fprintf(w, "missing  %s, such as %s; calls there were judged without their files\n", format.Count(len(gone), "folder", "folders"), visible(format.Tilde(most)))
 	}
 	if r.Calls == 0 {
 		fmt.Fprintln(w, "\nNo tool call was found. Without files, replay looks in ~/.claude and ~/.codex. To name transcripts: bizra replay FILE...")
@@ -97,7 +98,7 @@ func writeReplay(w io.Writer, r *hook.Report) {
 	for _, rule := range r.Rules {
 		fmt.Fprintf(w, "\n%s: %s %s\n", rule.Rule, map[effect.Verdict]string{effect.Ask: "asked", effect.Deny: "denied"}[rule.Verdict], rate(rule.Count))
 		for _, e := range rule.Examples {
-			fmt.Fprintf(w, "  %s\n    %s in %s, %.10s\n", visible(cmp.Or(e.Part, e.Command)), visible(e.Tool), visible(words.Tilde(e.Folder)), visible(e.Time))
+			fmt.Fprintf(w, "  %s\n    %s in %s, %.10s\n", visible(cmp.Or(e.Part, e.Command)), visible(e.Tool), visible(format.Tilde(e.Folder)), visible(e.Time))
 		}
 	}
 	if len(r.Rules) > 0 && len(r.Interruptions) == 0 {
@@ -106,7 +107,7 @@ func writeReplay(w io.Writer, r *hook.Report) {
 	for _, e := range r.Interruptions {
 		var effects []string
 		for _, f := range e.Effects {
-			effects = append(effects, words.Does(f))
+			effects = append(effects, describe.Does(f))
 		}
 		fmt.Fprintf(w, "\n%s  %s by rule %s\n  folder   %s\n  %-8s %s\n  matched  %s\n  effects  %s\n", visible(e.Time), e.Verdict, e.Rule,
 			visible(e.Folder), visible(e.Tool), visible(e.Command), visible(e.Part), strings.Join(effects, "; "))

@@ -13,12 +13,12 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/backup"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/storage/backup"
 )
 
 // Exit codes, which scripts rely on.
@@ -141,13 +141,19 @@ Environment variables:
 		commands  []*cobra.Command
 	}{
 		{"network", "Start or join a network:", []*cobra.Command{newDevCommand(), newNodeCommand(), newPeersCommand(), newStatusCommand()}},
-		{"records", "Submit and check proofs:", []*cobra.Command{newKeygenCommand(), newSessionCommand(), newSubmitCommand(), newEventsCommand(), newBundleCommand(), newVerifyCommand(),
-			newAuditCommand(), newTextCommand(), newPatternsCommand(), newMarketCommand()}},
-		{"agents", "Guard your agents:", []*cobra.Command{newUpCommand(), newDownCommand(), newLogCommand(), newOpenCommand(), newApprovalsCommand(), newApproveCommand(),
-			newCheckCommand(), newReplayCommand(), newConstitutionCommand(), newDoctorCommand(), newJoinCommand(), newHookCommand()}},
+		{"records", "Submit and check proofs:", []*cobra.Command{
+			newKeygenCommand(), newSessionCommand(), newSubmitCommand(), newEventsCommand(), newBundleCommand(), newVerifyCommand(),
+			newAuditCommand(), newTextCommand(), newPatternsCommand(), newMarketCommand(),
+		}},
+		{"agents", "Guard your agents:", []*cobra.Command{
+			newUpCommand(), newDownCommand(), newLogCommand(), newOpenCommand(), newApprovalsCommand(), newApproveCommand(),
+			newCheckCommand(), newReplayCommand(), newConstitutionCommand(), newDoctorCommand(), newJoinCommand(), newHookCommand(),
+		}},
 		{"doors", "Connect tools, models and memory:", []*cobra.Command{newMCPCommand(), newModelsCommand(), newMemoryCommand(), newGuardCommand()}},
-		{"regions", "Operate regions and federations:", []*cobra.Command{newFederationCommand(), newConfigCommand(), newAgentCommand(), newTokenCommand(), newVoterCommand(),
-			newChildCommand(), newBackupCommand(), newRestoreCommand(), newFsckCommand(), newRegionCommand()}},
+		{"regions", "Operate regions and federations:", []*cobra.Command{
+			newFederationCommand(), newConfigCommand(), newAgentCommand(), newTokenCommand(), newVoterCommand(),
+			newChildCommand(), newBackupCommand(), newRestoreCommand(), newFsckCommand(), newRegionCommand(),
+		}},
 	} {
 		root.AddGroup(&cobra.Group{ID: g.id, Title: g.title})
 		for _, c := range g.commands {
@@ -165,14 +171,16 @@ Environment variables:
 
 // group returns a command that only has subcommands.
 func group(use, short, long, example string, subs ...*cobra.Command) *cobra.Command {
-	c := &cobra.Command{Use: use, Short: short, Long: long, Example: example,
+	c := &cobra.Command{
+		Use: use, Short: short, Long: long, Example: example,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return nil
 			}
 			return usagef("%s has no command %q%s", cmd.CommandPath(), args[0], instead(cmd, args))
 		},
-		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() }}
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
 	c.SuggestionsMinimumDistance = 2
 	c.AddCommand(subs...)
 	return c
@@ -187,7 +195,7 @@ func takes(names ...string) cobra.PositionalArgs {
 		if len(names) == 0 {
 			return usagef("%s takes no arguments, not %q", cmd.CommandPath(), args[0])
 		}
-		return usagef("%s takes %s: %s, not %d", cmd.CommandPath(), strings.Join(names, " and "), words.Count(len(names), "argument", "arguments"), len(args))
+		return usagef("%s takes %s: %s, not %d", cmd.CommandPath(), strings.Join(names, " and "), format.Count(len(names), "argument", "arguments"), len(args))
 	}
 }
 

@@ -10,8 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 func newSessionCommand() *cobra.Command {
@@ -78,12 +79,12 @@ func printSession(w io.Writer, s *shownSession) {
 		fmt.Fprintf(w, "NTU  belief %.4f, entropy %.4f, potential %.4f; %d steps failed\n", u.Belief, u.Entropy, u.Potential, s.Failed)
 	}
 	if s.SNR != nil {
-		fmt.Fprintln(w, words.SessionSNR(s.trace))
+		fmt.Fprintln(w, describe.SessionSNR(s.trace))
 	}
 	if len(s.Tips) == 0 {
 		fmt.Fprintf(w, "ended: the last step is %s, %s\n", s.Last.Head, s.Last.State)
 	}
-	fmt.Fprintf(w, "%s; `bizra session history %s` lists them\n", words.Count(s.Nodes, "step", "steps"), s.ID)
+	fmt.Fprintf(w, "%s; `bizra session history %s` lists them\n", format.Count(s.Nodes, "step", "steps"), s.ID)
 }
 
 func newSessionListCommand() *cobra.Command {
@@ -122,7 +123,7 @@ func newSessionHistoryCommand() *cobra.Command {
 		}, func(w io.Writer, all *client.History) {
 			fmt.Fprintln(w, "NO\tTIME\tTYPE\tSTATE\tENTRY\tHEAD\tREASON")
 			for _, n := range all.Nodes {
-				fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%d\t%s\t%s\n", n.Number, words.LogTime(n.Time.String()), n.Type, strings.Join(append(n.Via, n.State), ">"), n.Index, n.Head, visible(cmp.Or(n.Reason, "-")))
+				fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%d\t%s\t%s\n", n.Number, describe.LogTime(n.Time.String()), n.Type, strings.Join(append(n.Via, n.State), ">"), n.Index, n.Head, visible(cmp.Or(n.Reason, "-")))
 			}
 		}),
 	})

@@ -9,15 +9,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/userdir"
 )
 
 func newStatusCommand() *cobra.Command {
 	ofNode := shows((*client.Client).Status, printStatus)
-	c := &cobra.Command{Use: "status", Short: "Show how your agents are governed, or the state of a node and its region", Args: takes(),
+	c := &cobra.Command{
+		Use: "status", Short: "Show how your agents are governed, or the state of a node and its region", Args: takes(),
 		Long: `status shows the service that "bizra up" started, the agent CLIs that it governs, what waits, and the newest calls. With
 --node or $BIZRA_NODE, or if you never ran "bizra up", it shows a node and its region.`,
 		Example: `  bizra status
@@ -34,7 +36,8 @@ func newStatusCommand() *cobra.Command {
 				return userdir.ErrNotSetUp
 			}
 			return err
-		}}
+		},
+	}
 	addNodeFlag(c)
 	return c
 }
@@ -78,10 +81,10 @@ func printStatus(out io.Writer, s *client.Status) {
 		fmt.Fprintf(w, "ledger\t%s, root %s\n", entries(s.Ledger.Size), s.Ledger.Root)
 	}
 	if seal := s.Ledger.Seal; seal != nil {
-		fmt.Fprintf(w, "seal\tnumber %d of %s at %s, state %s\n", seal.Number, entries(seal.Size), words.LogTime(seal.Time.String()), seal.State)
+		fmt.Fprintf(w, "seal\tnumber %d of %s at %s, state %s\n", seal.Number, entries(seal.Size), describe.LogTime(seal.Time.String()), seal.State)
 	}
 	if b := s.Breakers; b != (client.BreakerCounts{}) {
-		fmt.Fprintf(w, "breaker\t%s throttled, %d muted, %d on probation\n", words.Count(b.Throttled, "agent", "agents"), b.Muted, b.Probation)
+		fmt.Fprintf(w, "breaker\t%s throttled, %d muted, %d on probation\n", format.Count(b.Throttled, "agent", "agents"), b.Muted, b.Probation)
 	}
 	for _, machine := range s.Gaps {
 		printGaps(w, &machine)
@@ -119,7 +122,7 @@ func printStatus(out io.Writer, s *client.Status) {
 	w.Flush()
 }
 
-func entries(n int64) string { return words.Count(n, "entry", "entries") }
+func entries(n int64) string { return format.Count(n, "entry", "entries") }
 
 // parentText says how far the ledger is anchored.
 func parentText(p *client.ParentStatus) string {
@@ -154,14 +157,14 @@ func printAttestation(w io.Writer, s *client.Status) {
 	a := &s.Attestation
 	certified := "nothing yet"
 	if a.Certified > 0 {
-		certified = fmt.Sprintf("%s, until %s", entries(a.Certified), words.LogTime(a.Time.String()))
+		certified = fmt.Sprintf("%s, until %s", entries(a.Certified), describe.LogTime(a.Time.String()))
 	}
 	switch {
 	case a.Needed == 0:
 	case a.Waiting > 0:
-		certified += fmt.Sprintf("; %s for the votes of %s", words.Count(a.Waiting, "seal waits", "seals wait"), words.Count(a.Needed, "other region", "other regions"))
+		certified += fmt.Sprintf("; %s for the votes of %s", format.Count(a.Waiting, "seal waits", "seals wait"), format.Count(a.Needed, "other region", "other regions"))
 	case a.Certified < s.Ledger.Size:
-		certified += "; the next certificate covers " + words.Count(s.Ledger.Size-a.Certified, "more entry", "more entries")
+		certified += "; the next certificate covers " + format.Count(s.Ledger.Size-a.Certified, "more entry", "more entries")
 	case a.Certified > 0:
 		certified += "; all entries are certified"
 	}

@@ -13,15 +13,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/internal/userfile"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/batch"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/shell"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newSubmitCommand() *cobra.Command {
-	c := &cobra.Command{Use: "submit [FILE|-]", Short: "Submit PCI proofs from JSON: signed envelopes, or payloads to sign",
+	c := &cobra.Command{
+		Use: "submit [FILE|-]", Short: "Submit PCI proofs from JSON: signed envelopes, or payloads to sign",
 		Long: `submit reads JSON objects from FILE or standard input, and prints a receipt for each one. In a terminal, the receipt shows the way
 through the gates. Otherwise, and with --json, it is one line of JSON. "bizra session open" and "bizra session step" need no JSON.
 
@@ -52,7 +53,8 @@ The exit code is 3 if a proof was refused, and 1 if a proof was left undecided o
   bizra submit --key agent.key --sign-only step.json > signed.ndjson
   bizra submit --node /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW… --key agent.key signed.ndjson`,
 		Args: takesAtMost("one file"),
-		RunE: runSubmit}
+		RunE: runSubmit,
+	}
 	addSubmitFlags(c)
 	c.Flags().Bool("sign-only", false, "print the signed envelopes with their texts, and submit nothing")
 	return c
@@ -87,8 +89,10 @@ func addScoreFlags(c *cobra.Command) {
 
 // signerOf returns the signer from the command line. Its key is nil without --key.
 func signerOf(cmd *cobra.Command) (s client.Sender, err error) {
-	s = client.Sender{AgentID: textFlag(cmd, "agent-id"), AgentType: textFlag(cmd, "agent-type"), IhsanScore: floatFlag(cmd, "ihsan"), SNRScore: floatFlag(cmd, "snr"),
-		Texts: textFlag(cmd, "texts"), Effects: shell.Effects}
+	s = client.Sender{
+		AgentID: textFlag(cmd, "agent-id"), AgentType: textFlag(cmd, "agent-type"), IhsanScore: floatFlag(cmd, "ihsan"), SNRScore: floatFlag(cmd, "snr"),
+		Texts: textFlag(cmd, "texts"), Effects: shell.Effects,
+	}
 	if textFlag(cmd, "key") != "" {
 		s.Key, err = openKey(cmd, "key", "")
 	}
@@ -249,8 +253,10 @@ func newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
 		return nil, err
 	}
 	if d != nil {
-		s.Known = &client.Context{PolicyHash: d.Constitution.PolicyHash(), Document: fmt.Sprintf("%x", d.Digest()),
-			PlainIntent: d.Constitution.Composite.Fidelity == constitution.FidelityOfWords, Labels: d.Constitution.Labels}
+		s.Known = &client.Context{
+			PolicyHash: d.Constitution.PolicyHash(), Document: fmt.Sprintf("%x", d.Digest()),
+			PlainIntent: d.Constitution.Composite.Fidelity == constitution.FidelityOfWords, Labels: d.Constitution.Labels,
+		}
 		if len(d.Regions) == 1 {
 			s.Known.Region = d.Regions[0].Name
 		}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // guesses returns what to say about commands that people expect and bizra does not have. The keys are command lines without "bizra",
@@ -47,7 +47,7 @@ func instead(c *cobra.Command, args []string) string {
 	for names, advice := range guesses() {
 		if slices.Contains(strings.Split(names, "|"), typed) {
 			if len(args) > 1 {
-				advice = strings.ReplaceAll(advice, "ID", words.Shell(visible(args[1])))
+				advice = strings.ReplaceAll(advice, "ID", format.Shell(visible(args[1])))
 			}
 			return "; " + advice
 		}

@@ -11,25 +11,25 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // The verifier pins the newest document, and keeps the earlier versions beside it, as the home of every node does. Keys that were a quorum
 // under version 1 invent a ledger a month later.
 func TestSecurityVerifyRefusesAFormerQuorum(t *testing.T) {
-	rekeyed := []*testfed.Federation{testfed.New(1, 1, testfed.Open)}
+	rekeyed := []*fsmtest.Federation{fsmtest.New(1, 1, fsmtest.Open)}
 	rekeyed = append(rekeyed, rekeyed[0].Next(func(d *federation.Document) {
-		d.SetKeys(&d.Regions[0], testfed.Key("new-log").Public(), testfed.Key("new-cosign").Public())
+		d.SetKeys(&d.Regions[0], fsmtest.Key("new-log").Public(), fsmtest.Key("new-cosign").Public())
 	}))
-	grown := []*testfed.Federation{testfed.New(2, 1, testfed.Open)}
-	for _, region := range testfed.New(7, 1).Document.Regions[2:] {
+	grown := []*fsmtest.Federation{fsmtest.New(2, 1, fsmtest.Open)}
+	for _, region := range fsmtest.New(7, 1).Document.Regions[2:] {
 		grown = append(grown, grown[len(grown)-1].Next(func(d *federation.Document) {
 			region.Generation = d.Version
 			d.Regions = append(d.Regions, region)
 		}))
 	}
-	for name, versions := range map[string][]*testfed.Federation{"a key that was replaced": rekeyed, "two of seven regions": grown} {
+	for name, versions := range map[string][]*fsmtest.Federation{"a key that was replaced": rekeyed, "two of seven regions": grown} {
 		first, newest := versions[0], versions[len(versions)-1].Document
 		forger := testregion.New(t, first, "a")
 		forger.Now += (30 * 24 * time.Hour).Milliseconds()

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/install"
@@ -16,7 +16,8 @@ import (
 )
 
 func newUpCommand() *cobra.Command {
-	c := &cobra.Command{Use: "up", Short: "Guard the agent CLIs of this user, and record what they do", Args: takes(),
+	c := &cobra.Command{
+		Use: "up", Short: "Guard the agent CLIs of this user, and record what they do", Args: takes(),
 		Long: `up puts your agent CLIs under governance, in every folder:
 
   - It copies bizra into ~/.bizra/bin, so that you can delete the folder that you built it in.
@@ -35,7 +36,8 @@ regions check it. "bizra join" sends your records to a team's region.`,
 		Example: `  bizra up
   bizra up --observe    # deny nothing at first; "bizra log --decision observed" shows what would be denied
   bizra up --yes        # for scripts: ask nothing`,
-		RunE: runUp}
+		RunE: runUp,
+	}
 	c.Flags().Bool("yes", false, "change the settings of the agent CLIs without asking")
 	c.Flags().Bool("observe", false, "deny nothing, and record what would be denied; \"bizra hook mode enforce\" changes that")
 	c.Flags().Bool("approver", false, "choose the passphrase for approvals and settings, if you have not done so yet")
@@ -45,8 +47,10 @@ regions check it. "bizra join" sends your records to a team's region.`,
 }
 
 func runUp(cmd *cobra.Command, _ []string) error {
-	o := install.UpOptions{Yes: boolFlag(cmd, "yes"), Observe: boolFlag(cmd, "observe"), Approver: boolFlag(cmd, "approver"),
-		WrapMCP: boolFlag(cmd, "wrap-mcp"), Memory: boolFlag(cmd, "memory"), Terminal: isTerminal(cmd.InOrStdin()) && !asJSON(cmd)}
+	o := install.UpOptions{
+		Yes: boolFlag(cmd, "yes"), Observe: boolFlag(cmd, "observe"), Approver: boolFlag(cmd, "approver"),
+		WrapMCP: boolFlag(cmd, "wrap-mcp"), Memory: boolFlag(cmd, "memory"), Terminal: isTerminal(cmd.InOrStdin()) && !asJSON(cmd),
+	}
 	if o.Approver && !o.Terminal {
 		return errors.New("--approver asks for a passphrase, and there is no terminal: run it in one")
 	}
@@ -113,7 +117,7 @@ func writeMCPClients(w io.Writer, clients []*agentcli.MCPClient) {
 		line("NOT %s: run `bizra up --wrap-mcp`", c.Unwrapped...)
 		line("NOT %s", c.Left...)
 		if c.Fault != "" {
-			line("NOT read: %s", words.Tilde(c.File)+": "+c.Fault)
+			line("NOT read: %s", format.Tilde(c.File)+": "+c.Fault)
 		}
 	}
 }
@@ -126,7 +130,8 @@ Use your agents as before. Next:
   bizra open                        # the same in a browser`
 
 func newDownCommand() *cobra.Command {
-	c := &cobra.Command{Use: "down", Short: "Stop guarding the agent CLIs of this user", Args: takes(),
+	c := &cobra.Command{
+		Use: "down", Short: "Stop guarding the agent CLIs of this user", Args: takes(),
 		Long: `down stops the service and removes the hook and the memory tools from the settings of your agent CLIs. If nothing else
 changed in a settings file, the file is again as it was before, byte for byte.
 MCP servers that "bizra up" wrapped get their own commands again.
@@ -135,7 +140,8 @@ Your records and keys stay in ~/.bizra, and "bizra up" uses them again. --purge 
 that "bizra node --join" has made there.`,
 		Example: `  bizra down
   bizra down --purge`,
-		RunE: runDown}
+		RunE: runDown,
+	}
 	c.Flags().Bool("purge", false, "delete records, keys and programs too")
 	c.Flags().Bool("yes", false, "with --purge: delete without asking")
 	return c

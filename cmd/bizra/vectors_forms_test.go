@@ -17,9 +17,9 @@ import (
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -33,22 +33,22 @@ func canonical(text string) []byte {
 }
 
 // opened returns a lone region's bundle of a new session, with its state, and the key of its agent.
-func (f *forger) opened() (*testfed.Federation, certificate.Bundle, *pci.PrivateKey) {
-	fed := testfed.New(1, 1, testfed.Open)
+func (f *forger) opened() (*fsmtest.Federation, certificate.Bundle, *pci.PrivateKey) {
+	fed := fsmtest.New(1, 1, fsmtest.Open)
 	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.Start)
 	r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": "s1"}, ""))
 	return fed, *r.Bundle(r.Seal(), 0, "s1"), alice.Key
 }
 
 // rewrite edits the second of two entries and certifies it. With a key, it signs the proof again. The head follows the proof.
-func (f *forger) rewrite(fed *testfed.Federation, b certificate.Bundle, key *pci.PrivateKey, edits ...string) *certificate.Bundle {
+func (f *forger) rewrite(fed *fsmtest.Federation, b certificate.Bundle, key *pci.PrivateKey, edits ...string) *certificate.Bundle {
 	was := must(fsm.ParseEntry(b.Entry.Data)).Envelope
 	text := canonical(f.edit(string(b.Entry.Data), edits...))
 	envelope, _ := must(pci.Parse(text, pci.Limits{DepthMax: pci.DepthMax + 1})).Get("envelope")
 	digest := blake3.Sum256(regexp.MustCompile(`"signature":(null|{[^}]*}),`).ReplaceAll(envelope.AppendCanonical([]byte("bizra-pci-v1:")), nil))
 	b.Entry.Data = bytes.Replace(text, fmt.Appendf(nil, "%x", was.Digest()), fmt.Appendf(nil, "%x", digest), 1)
 	if key != nil {
-		b.Entry.Data = bytes.Replace(b.Entry.Data, fmt.Appendf(nil, "%x", was.Signature.Value), fmt.Appendf(nil, "%x", testfed.Sign(key, digest[:])), 1)
+		b.Entry.Data = bytes.Replace(b.Entry.Data, fmt.Appendf(nil, "%x", was.Signature.Value), fmt.Appendf(nil, "%x", fsmtest.Sign(key, digest[:])), 1)
 	}
 	c := must(fsm.UnverifiedCheckpoint(b.Certificate))
 	c.Root = tlog.NodeHash(b.Entry.Path[0], ledger.LeafHash(b.Entry.Data))
@@ -116,7 +116,7 @@ func (f *forger) forms() {
 }
 
 func (f *forger) notes() {
-	fed := testfed.New(2, 1, testfed.Open)
+	fed := fsmtest.New(2, 1, fsmtest.Open)
 	b := f.step(fed)
 	text := string(b.Certificate)
 	lines := strings.SplitAfter(text, "\n")
@@ -163,7 +163,7 @@ func (f *forger) notes() {
 }
 
 // sign makes a certificate of region a without checking it.
-func (f *forger) sign(fed *testfed.Federation, d *federation.Document, c *checkpoint.Checkpoint) []byte {
+func (f *forger) sign(fed *fsmtest.Federation, d *federation.Document, c *checkpoint.Checkpoint) []byte {
 	note := must(checkpoint.Sign(c, fed.LogKeys["a"]))
 	for _, r := range d.Regions[1:federation.Quorum(len(d.Regions))] {
 		note = append(note, must(certificate.Cosign(c.Body(), r.Name, fed.Cosign[r.Name], testregion.CosignSeconds))...)
@@ -225,14 +225,16 @@ func (f *forger) outcomes() {
 	}
 	zeros := strings.Repeat("0", 64)
 	step := `"digest":"` + zeros + `","endorsements":[{"region":"a","signature":"` + zeros + zeros + `"}],"report":"","round":1,"seen":0,"step":"sign-commit","version":2`
-	full := []string{`"budget":null`, `"budget":{"allocated":{"complexity":0.3,"confidence":0.9,"depth":1,"extended_thinking":false,"iterations":1,"ntu_window":3,"task":"echo",` +
-		`"tier":"nano","time_ms":1000,"time_seconds":1.0,"tokens":100,"tracks":1},"left":{"depth":1,"iterations":1,"time_ms":9,"tokens":9,"tracks":1},` +
-		`"over":{"asked":10,"left":9,"part":"tokens"},"task":"echo","tier":"nano"},"beyond":{"limit":1,"value":9007199254740993}`,
+	full := []string{
+		`"budget":null`, `"budget":{"allocated":{"complexity":0.3,"confidence":0.9,"depth":1,"extended_thinking":false,"iterations":1,"ntu_window":3,"task":"echo",` +
+			`"tier":"nano","time_ms":1000,"time_seconds":1.0,"tokens":100,"tracks":1},"left":{"depth":1,"iterations":1,"time_ms":9,"tokens":9,"tracks":1},` +
+			`"over":{"asked":10,"left":9,"part":"tokens"},"task":"echo","tier":"nano"},"beyond":{"limit":1,"value":9007199254740993}`,
 		`"fate":null`, `"fate":{"composite":1.5e-09,"gaps":[{"composite":0.9,"dimension":"ethics","gain":0.0001,"least":0.0,"missing":true,"part":"snr","required":true,"words":["a"]}],` +
 			`"passed":false,"scores":{"accountability":1.0,"ethics":0.5,"fidelity":1.0,"transparency":1.0},"threshold":0.95,"weakest":"ethics"}`,
 		`"ntu":null`, `"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"licence":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
 		`"ruling":null`, `"ruling":{"approval":"","approver":"","decision":"ask","effect":{"does":"send","labels":["large","production"],"lost":false,"what":"money","where":"remote","whole":false},` +
-			`"rule":"payment"},"unlicensed":{"asked":1,"held":0,"owner":"o","resource":"gpu"}`}
+			`"rule":"payment"},"unlicensed":{"asked":1,"held":0,"owner":"o","resource":"gpu"}`,
+	}
 	for _, c := range [][]string{
 		append([]string{"an outcome with every member", ""}, full...),
 		slices.Concat([]string{"a float without a point", "entry"}, full, []string{`"time_seconds":1.0`, `"time_seconds":1`}),
@@ -312,9 +314,9 @@ func (f *forger) records() {
 
 // chosen adds a case in which four regions choose the next document. Region d has a market and a retired key before.
 func (f *forger) chosen(name, fails string, change func(d *federation.Document, r *federation.Region), edits ...string) {
-	first := testfed.New(4, 1, testfed.Open)
+	first := fsmtest.New(4, 1, fsmtest.Open)
 	was := first.Next(func(d *federation.Document) {
-		d.Regions[3].Market, d.Regions[3].Retired = testfed.New(1, 1, testfed.Market).Document.Regions[0].Market, []federation.Key{keyOf("retired")}
+		d.Regions[3].Market, d.Regions[3].Retired = fsmtest.New(1, 1, fsmtest.Market).Document.Regions[0].Market, []federation.Key{keyOf("retired")}
 	})
 	next := was.Document.Next()
 	if change != nil {
@@ -323,7 +325,7 @@ func (f *forger) chosen(name, fails string, change func(d *federation.Document, 
 	a := fsm.Adoption{Document: canonical(f.edit(string(next.Canonical()), edits...)), Decision: &federation.Decision{Round: 1}}
 	vote := federation.Vote{Version: next.Version, Round: 1, Commit: true, Digest: federation.DigestOf(a.Document)}
 	for _, region := range []string{"a", "b", "c"} {
-		a.Decision.Endorsements = append(a.Decision.Endorsements, federation.Endorsement{Region: region, Signature: testfed.Sign(first.Cosign[region], was.Document.VoteText(vote))})
+		a.Decision.Endorsements = append(a.Decision.Endorsements, federation.Endorsement{Region: region, Signature: fsmtest.Sign(first.Cosign[region], was.Document.VoteText(vote))})
 	}
 	b := f.step(first, firstDocument(was), a)
 	c := must(fsm.UnverifiedCheckpoint(b.Certificate))
@@ -332,7 +334,7 @@ func (f *forger) chosen(name, fails string, change func(d *federation.Document, 
 	f.add(name, fails, was, b)
 }
 
-func keyOf(label string) federation.Key { return testfed.Key(label).Public() }
+func keyOf(label string) federation.Key { return fsmtest.Key(label).Public() }
 
 func (f *forger) successors() {
 	type (
@@ -340,7 +342,7 @@ func (f *forger) successors() {
 		region   = federation.Region
 	)
 	join := func(d *document, generation int64) *region {
-		d.Regions = append(d.Regions, testfed.New(5, 1).Document.Regions[4])
+		d.Regions = append(d.Regions, fsmtest.New(5, 1).Document.Regions[4])
 		d.Regions[4].Generation = generation
 		return &d.Regions[4]
 	}
@@ -400,8 +402,8 @@ func (f *forger) documentForms() {
 		f.chosen(c[0], c[1], func(_ *federation.Document, r *federation.Region) { r.Voters[0].Addresses = []string{c[2]} })
 	}
 
-	first := testfed.New(4, 1, testfed.Open)
-	second := first.Next(testfed.Stricter)
+	first := fsmtest.New(4, 1, fsmtest.Open)
+	second := first.Next(fsmtest.Stricter)
 	chosen := chosenBy(second, 1, true, "a", "b", "c")
 	b := f.step(second, firstDocument(first), chosen)
 	f.add("endorsements without a round", "form", first, b, `,"round":1`, "")
@@ -417,8 +419,8 @@ func (f *forger) documentForms() {
 
 func (f *forger) adoptionForms() {
 	const adopt = fsm.ActionFederationAdopt
-	first := testfed.New(1, 1, testfed.Open)
-	second := first.Next(testfed.Stricter)
+	first := fsmtest.New(1, 1, fsmtest.Open)
+	second := first.Next(fsmtest.Stricter)
 	with := func(a fsm.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
 	sound := with(adoptedBy(second, "a-operator", adopt, second.Adopts()))
 	f.add("adopted by the only operator", "", first, sound)
@@ -426,16 +428,16 @@ func (f *forger) adoptionForms() {
 	f.add("an adoption with a round", "form", first, sound, `"proof":{`, `"round":1,"proof":{`)
 	f.add("a lone region endorses a document", "document", first, with(chosenBy(second, 1, true, "a")))
 	data := second.Adopts()
-	named := second.Keyholder(testfed.Key("a-operator"), testregion.Start).Sign(adopt, data, strings.Repeat("1", 64))
+	named := second.Keyholder(fsmtest.Key("a-operator"), testregion.Start).Sign(adopt, data, strings.Repeat("1", 64))
 	f.add("an adoption with a state hash", "document", first, with(fsm.Adoption{Document: second.Document.Canonical(), Proof: named}))
 	data["note"] = 1
 	f.add("an adoption with an unknown member", "document", first, with(adoptedBy(second, "a-operator", adopt, data)))
 
-	first = testfed.New(1, 1, testfed.Open, testfed.TwoOperators)
-	second = first.Next(testfed.Stricter)
+	first = fsmtest.New(1, 1, fsmtest.Open, fsmtest.TwoOperators)
+	second = first.Next(fsmtest.Stricter)
 	for _, c := range [][3]string{{"a stranger as the second operator", "mallory", adopt}, {"a second operator who signed another action", "a-bob", fsm.ActionFederationApprove}} {
 		data := second.Adopts()
-		if err := first.Document.Cosign("a", c[2], data, &federation.Cosigners{AtMillis: testregion.Start}, testfed.Key(c[1])); err != nil {
+		if err := first.Document.Cosign("a", c[2], data, &federation.Cosigners{AtMillis: testregion.Start}, fsmtest.Key(c[1])); err != nil {
 			f.t.Fatal(err)
 		}
 		f.add(c[0], "document", first, with(adoptedBy(second, "a-operator", adopt, data)))
@@ -444,8 +446,8 @@ func (f *forger) adoptionForms() {
 
 // spellings changes sound bundles in ways that keep their meaning, and signs nothing again.
 func (f *forger) spellings() {
-	first := testfed.New(1, 1, testfed.Open, func(d *federation.Document) { d.Regions[0].RecoveryKey = federation.Key{} })
-	second := first.Next(testfed.Stricter)
+	first := fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) { d.Regions[0].RecoveryKey = federation.Key{} })
+	second := first.Next(fsmtest.Stricter)
 	b := f.step(second, firstDocument(first), adoptedBy(second, "a-operator", fsm.ActionFederationAdopt, second.Adopts()))
 	zeros := `"` + strings.Repeat("0", 64) + `"`
 	f.add("documents without optional members", "", first, b)
@@ -458,8 +460,8 @@ func (f *forger) spellings() {
 		}
 	}
 
-	first = testfed.New(4, 1, testfed.Open, testfed.Market, func(d *federation.Document) { clear(d.Regions[0].Market.UnitPrice[:]) })
-	second = first.Next(testfed.Stricter)
+	first = fsmtest.New(4, 1, fsmtest.Open, fsmtest.Market, func(d *federation.Document) { clear(d.Regions[0].Market.UnitPrice[:]) })
+	second = first.Next(fsmtest.Stricter)
 	b = f.step(second, firstDocument(first), chosenBy(second, 0, true, "a", "b", "c"))
 	f.add("a price of 0 and round 0", "", first, b)
 	f.add("a price of -0", "document", first, b, `"price_micro":0`, `"price_micro":-0`)

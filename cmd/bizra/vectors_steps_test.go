@@ -14,10 +14,10 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/shell"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/test/kit/vectors"
 )
 
@@ -82,7 +82,7 @@ func TestClientsSignTheSameEffects(t *testing.T) {
 	}
 
 	ctx := t.Context()
-	node := must(testnode.Start(ctx))
+	node := must(nodetest.Start(ctx))
 	defer node.Stop()
 	region := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer region.Close()

@@ -18,9 +18,9 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 	"github.com/bizra/bizra/test/kit/vectors"
 )
@@ -114,14 +114,16 @@ type forger struct {
 }
 
 // add adds a case. edits are pairs of a text in the bundle and its replacement.
-func (f *forger) add(name, fails string, trusted *testfed.Federation, b *certificate.Bundle, edits ...string) {
+func (f *forger) add(name, fails string, trusted *fsmtest.Federation, b *certificate.Bundle, edits ...string) {
 	f.t.Helper()
 	text := f.edit(string(must(b.Marshal())), edits...)
 	d := trusted.Document
 	document := fmt.Sprintf("version-%d-%.4x", d.Version, d.Digest())
 	f.Documents[document] = string(d.Canonical())
-	f.Cases = append(f.Cases, bundleVector{Name: name, Document: document, Valid: fails == "", Fails: fails, Bundle: text,
-		Attested: fails == "" && bytes.Count(b.Certificate, []byte("\n— ")) > 1})
+	f.Cases = append(f.Cases, bundleVector{
+		Name: name, Document: document, Valid: fails == "", Fails: fails, Bundle: text,
+		Attested: fails == "" && bytes.Count(b.Certificate, []byte("\n— ")) > 1,
+	})
 }
 
 func (f *forger) edit(text string, edits ...string) string {
@@ -136,7 +138,7 @@ func (f *forger) edit(text string, edits ...string) string {
 }
 
 // step returns the bundle of an agent's step under the federation's document.
-func (f *forger) step(fed *testfed.Federation, documents ...fsm.Adoption) *certificate.Bundle {
+func (f *forger) step(fed *fsmtest.Federation, documents ...fsm.Adoption) *certificate.Bundle {
 	r := testregion.New(f.t, fed, "a")
 	opened := r.Accept(fed.Agent("alice", r.Now).Sign("session.open", map[string]any{"region": "a", "session": "s1"}, ""))
 	b := r.Bundle(r.Seal(), opened.Index, "")
@@ -145,7 +147,7 @@ func (f *forger) step(fed *testfed.Federation, documents ...fsm.Adoption) *certi
 }
 
 func (f *forger) certificates() {
-	four, one := testfed.New(4, 1, testfed.Open), testfed.New(1, 1, testfed.Open)
+	four, one := fsmtest.New(4, 1, fsmtest.Open), fsmtest.New(1, 1, fsmtest.Open)
 	b := f.step(four)
 	f.add("a proof, four regions", "", four, b)
 	f.add("a proof, one region", "", one, f.step(one))
@@ -153,7 +155,7 @@ func (f *forger) certificates() {
 	f.add("another format", "form", four, b, `"format":2`, `"format":3`)
 	f.add("an unknown member", "form", four, b, `"format":2`, `"format":2,"note":""`)
 	f.add("a member twice", "form", four, b, `"format":2`, `"format":2,"format":2`)
-	f.add("the document of another federation", "document", testfed.NewDrawn("other", 4, 1, testfed.Open), b)
+	f.add("the document of another federation", "document", fsmtest.NewDrawn("other", 4, 1, fsmtest.Open), b)
 	f.add("a changed size", "certificate", four, b, `test/a\n2\n`, `test/a\n3\n`)
 	f.add("a cosignature under another name", "certificate", four, b, "test/c ", "test/d ")
 	f.add("a changed outcome", "inclusion", four, b, `"code":0`, `"code":6`)
@@ -177,7 +179,7 @@ func (f *forger) certificates() {
 
 // entries adds entries that a quorum has certified, although no region would write them.
 func (f *forger) entries() {
-	fed := testfed.New(4, 1, testfed.Open)
+	fed := fsmtest.New(4, 1, fsmtest.Open)
 	for _, c := range [][4]string{
 		{"an entry before its checkpoint", "", `"time":1772452800000`, `"time":1772452799999`},
 		{"an entry after its checkpoint", "entry", `"time":1772452800000`, `"time":1772452800001`},
@@ -204,7 +206,7 @@ func (f *forger) entries() {
 }
 
 func (f *forger) statesAndTexts() {
-	fed := testfed.New(4, 1, testfed.Open)
+	fed := fsmtest.New(4, 1, fsmtest.Open)
 	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.Start)
 	text := detached.Text{Salt: [32]byte{1}, Text: "Ada asked for it ✓"}
 	open := func(session string, change func(*detached.Digest)) fsm.Receipt {
@@ -218,7 +220,7 @@ func (f *forger) statesAndTexts() {
 	duller := open("s4", func(d *detached.Digest) { d.Entropy -= 0.02 })
 	first := r.Seal()
 	stale := r.Bundle(first, 0, "s1")
-	r.Accept(alice.Sign("session.transition", testfed.Transition("s1", "active"), opened.Head))
+	r.Accept(alice.Sign("session.transition", fsmtest.Transition("s1", "active"), opened.Head))
 	seal := r.Seal()
 	withTexts := func(index int64, texts ...detached.Text) *certificate.Bundle {
 		b := r.Bundle(seal, index, "")
@@ -247,23 +249,23 @@ func (f *forger) statesAndTexts() {
 	f.add("the state at an earlier checkpoint", "state", fed, b)
 }
 
-func firstDocument(fed *testfed.Federation) fsm.Adoption {
+func firstDocument(fed *fsmtest.Federation) fsm.Adoption {
 	return fsm.Adoption{Document: fed.Document.Canonical()}
 }
 
-func chosenBy(next *testfed.Federation, round int64, commit bool, regions ...string) fsm.Adoption {
+func chosenBy(next *fsmtest.Federation, round int64, commit bool, regions ...string) fsm.Adoption {
 	v := federation.Vote{Version: next.Document.Version, Round: round, Commit: commit, Digest: next.Document.Digest()}
 	a := fsm.Adoption{Document: next.Document.Canonical(), Decision: &federation.Decision{Round: round}}
 	for _, name := range regions {
 		a.Decision.Endorsements = append(a.Decision.Endorsements,
-			federation.Endorsement{Region: name, Signature: testfed.Sign(testfed.Key(name+"-cosign"), next.Document.VoteText(v))})
+			federation.Endorsement{Region: name, Signature: fsmtest.Sign(fsmtest.Key(name+"-cosign"), next.Document.VoteText(v))})
 	}
 	return a
 }
 
 func (f *forger) chosenDocuments() {
-	first := testfed.New(4, 1, testfed.Open)
-	second := first.Next(testfed.Stricter)
+	first := fsmtest.New(4, 1, fsmtest.Open)
+	second := first.Next(fsmtest.Stricter)
 	with := func(a fsm.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
 	sound := with(chosenBy(second, 1, true, "a", "b", "d"))
 	f.add("a chosen document, with the one before", "", first, sound)
@@ -276,21 +278,21 @@ func (f *forger) chosenDocuments() {
 	f.add("endorsements that only prepare", "document", first, with(chosenBy(second, 1, false, "a", "b", "c")))
 	f.add("a later document without endorsements", "document", first, with(firstDocument(second)))
 	f.add("a later document without the ones before", "document", first, f.step(second))
-	f.add("another second version than the trusted one", "document", first.Next(testfed.Unlimited), sound)
+	f.add("another second version than the trusted one", "document", first.Next(fsmtest.Unlimited), sound)
 	f.add("an earlier document than the trusted one", "document", second, f.step(first))
 	f.add("an operator instead of a quorum", "document", first, with(adoptedBy(second, "a-operator", fsm.ActionFederationAdopt, second.Adopts())))
 	two := first.Next(func(d *federation.Document) { d.Regions = d.Regions[:2] })
 	f.add("two regions leave at once", "document", first, f.step(two, firstDocument(first), chosenBy(two, 1, true, "a", "b", "c")))
 }
 
-func adoptedBy(next *testfed.Federation, key, action string, data map[string]any) fsm.Adoption {
-	return fsm.Adoption{Document: next.Document.Canonical(), Proof: next.Keyholder(testfed.Key(key), testregion.Start).Sign(action, data, "")}
+func adoptedBy(next *fsmtest.Federation, key, action string, data map[string]any) fsm.Adoption {
+	return fsm.Adoption{Document: next.Document.Canonical(), Proof: next.Keyholder(fsmtest.Key(key), testregion.Start).Sign(action, data, "")}
 }
 
 func (f *forger) adoptedDocuments() {
 	const adopt = fsm.ActionFederationAdopt
-	first := testfed.New(1, 1, testfed.Open, testfed.TwoOperators)
-	second := first.Next(testfed.Stricter)
+	first := fsmtest.New(1, 1, fsmtest.Open, fsmtest.TwoOperators)
+	second := first.Next(fsmtest.Stricter)
 	for _, c := range []struct {
 		name, fails, key, cosigner, action string
 		data                               map[string]any
@@ -309,7 +311,7 @@ func (f *forger) adoptedDocuments() {
 		data := second.Adopts()
 		maps.Copy(data, c.data)
 		if c.cosigner != "" {
-			if err := first.Document.Cosign("a", c.action, data, &federation.Cosigners{AtMillis: testregion.Start}, testfed.Key(c.cosigner)); err != nil {
+			if err := first.Document.Cosign("a", c.action, data, &federation.Cosigners{AtMillis: testregion.Start}, fsmtest.Key(c.cosigner)); err != nil {
 				f.t.Fatal(err)
 			}
 		}
@@ -321,18 +323,18 @@ func (f *forger) adoptedDocuments() {
 
 func (f *forger) changedRegions() {
 	const adopt = fsm.ActionFederationAdopt
-	first := testfed.New(1, 1, testfed.Open, func(d *federation.Document) { d.Regions[0].RecoveryKey = testfed.Key("a-recovery").Public() })
-	after := func(next *testfed.Federation, action string, data map[string]any) *certificate.Bundle {
+	first := fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) { d.Regions[0].RecoveryKey = fsmtest.Key("a-recovery").Public() })
+	after := func(next *fsmtest.Federation, action string, data map[string]any) *certificate.Bundle {
 		return f.step(next, firstDocument(first), adoptedBy(next, "a-operator", action, data))
 	}
-	robbed := first.Next(func(d *federation.Document) { d.Regions[0].RecoveryKey = testfed.Key("mallory").Public() })
+	robbed := first.Next(func(d *federation.Document) { d.Regions[0].RecoveryKey = fsmtest.Key("mallory").Public() })
 	f.add("an operator replaces the recovery key", "document", first, after(robbed, adopt, robbed.Adopts()))
 
 	recovered := first.Next(func(d *federation.Document) {
 		r := &d.Regions[0]
-		r.Generation, r.LogKey, r.CosignKey = d.Version, testfed.Key("new-log").Public(), testfed.Key("new-cosign").Public()
+		r.Generation, r.LogKey, r.CosignKey = d.Version, fsmtest.Key("new-log").Public(), fsmtest.Key("new-cosign").Public()
 	})
-	recovered.LogKeys = map[string]*pci.PrivateKey{"a": testfed.Key("new-log")}
+	recovered.LogKeys = map[string]*pci.PrivateKey{"a": fsmtest.Key("new-log")}
 	data := recovered.Adopts()
 	f.add("a new generation without a recovery", "document", first, after(recovered, adopt, data))
 	f.add("a recovery that names no ledger", "document", first, after(recovered, fsm.ActionRegionRecover, data))
@@ -341,7 +343,7 @@ func (f *forger) changedRegions() {
 	f.add("a key that was replaced", "document", recovered, f.step(first))
 
 	joined := first.Next(func(d *federation.Document) {
-		d.Regions = append(d.Regions, testfed.New(2, 1).Document.Regions[1])
+		d.Regions = append(d.Regions, fsmtest.New(2, 1).Document.Regions[1])
 		d.Regions[1].Generation = d.Version
 	})
 	left := joined.Next(func(d *federation.Document) { d.Regions = d.Regions[:1] })

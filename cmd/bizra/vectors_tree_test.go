@@ -14,13 +14,13 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 	"github.com/bizra/bizra/test/kit/vectors"
 )
 
 // addTree adds a valid bundle with anchors.
-func (f *forger) addTree(name string, trusted *testfed.Federation, b *certificate.Bundle, ledger string, above int, attested bool) {
+func (f *forger) addTree(name string, trusted *fsmtest.Federation, b *certificate.Bundle, ledger string, above int, attested bool) {
 	f.add(name, "", trusted, b)
 	c := &f.Cases[len(f.Cases)-1]
 	c.Ledger, c.Above, c.Attested = ledger, above, attested
@@ -28,15 +28,15 @@ func (f *forger) addTree(name string, trusted *testfed.Federation, b *certificat
 
 func (f *forger) trees() {
 	const path = "test/a > europe > europe/a > acme > acme/a"
-	world, europe, acme := testfed.New(4, 1), testfed.NewChild("europe", 4), testfed.NewChild("acme", 4, testfed.Open)
+	world, europe, acme := fsmtest.New(4, 1), fsmtest.NewChild("europe", 4), fsmtest.NewChild("acme", 4, fsmtest.Open)
 	lower := testregion.Anchor(f.t, europe.Federation, acme, f.step(acme.Federation))
 	b := testregion.Anchor(f.t, world, europe, lower)
 	f.addTree("three levels", world, b, path, 0, true)
 	f.addTree("three levels, with the document of the middle", europe.Federation, b, "europe/a > acme > acme/a", 1, true)
 	f.addTree("three levels, with the document of the leaf", acme.Federation, b, "acme/a", 2, true)
-	f.add("three levels, with the document of a stranger", "document", testfed.NewChild("eve", 4).Federation, b)
-	f.add("three levels, with another document of the leaf's name", "document", testfed.NewChild("acme", 4).Federation, b)
-	f.add("three levels, with a later document of the leaf", "document", acme.Next(testfed.Stricter), b)
+	f.add("three levels, with the document of a stranger", "document", fsmtest.NewChild("eve", 4).Federation, b)
+	f.add("three levels, with another document of the leaf's name", "document", fsmtest.NewChild("acme", 4).Federation, b)
+	f.add("three levels, with a later document of the leaf", "document", acme.Next(fsmtest.Stricter), b)
 	f.add("no anchors in the list", "form", world, b, find(`"anchors":.*\]}}\],`, string(must(b.Marshal()))), `"anchors":[],`)
 	f.add("an anchor with an unknown member", "form", world, b, `"anchors":[{`, `"anchors":[{"child":"acme",`)
 	f.add("an anchor at position -0", "form", world, b, `"inclusion":{"index":2`, `"inclusion":{"index":-0`)
@@ -62,7 +62,7 @@ func (f *forger) trees() {
 	witnessed.Certificate = certificate.WithWitnesses(b.Certificate, []byte("— witness.example "+strings.Repeat("A", 104)+"\n"))
 	f.add("a witness's line in the root's certificate", "anchors", world, &witnessed)
 
-	next := world.Next(testfed.Stricter)
+	next := world.Next(fsmtest.Stricter)
 	later := testregion.Anchor(f.t, next, europe, lower)
 	later.Documents = []fsm.Adoption{firstDocument(world), chosenBy(next, 1, true, "a", "b", "c")}
 	f.addTree("three levels, with an earlier document of the root", world, later, path, 0, true)
@@ -71,15 +71,15 @@ func (f *forger) trees() {
 
 // treeShapes adds trees that state machines have accepted.
 func (f *forger) treeShapes() {
-	world := testfed.New(4, 1)
-	twin := testfed.NewChild("twin", 4, testfed.Open, func(d *federation.Document) { d.Name = "test" })
+	world := fsmtest.New(4, 1)
+	twin := fsmtest.NewChild("twin", 4, fsmtest.Open, func(d *federation.Document) { d.Name = "test" })
 	b := testregion.Anchor(f.t, world, twin, f.step(twin.Federation))
 	f.addTree("a child with the name of the root", world, b, "test/a > twin > test/a", 0, true)
 	f.addTree("a child with the name of the root, with its own document", twin.Federation, b, "test/a", 1, true)
-	lone := testfed.New(1, 1)
+	lone := fsmtest.New(1, 1)
 	f.addTree("a root of one region", lone, testregion.Anchor(f.t, lone, twin, f.step(twin.Federation)), "test/a > twin > test/a", 0, false)
 
-	child := testfed.NewChild("c1", 1, testfed.Open)
+	child := fsmtest.NewChild("c1", 1, fsmtest.Open)
 	r := testregion.New(f.t, child.Federation, "a")
 	r.Session("alice", "s1")
 	seal := r.Seal()
@@ -91,7 +91,7 @@ func (f *forger) treeShapes() {
 
 	b, ledger := f.step(child.Federation), "c1/a"
 	for level := 2; level <= certificate.LevelsMax; level++ {
-		parent := testfed.NewChild(fmt.Sprint("c", level), 1)
+		parent := fsmtest.NewChild(fmt.Sprint("c", level), 1)
 		b, ledger = testregion.Anchor(f.t, parent.Federation, child, b), fmt.Sprintf("%s/a > %s > %s", parent.Name, child.Name, ledger)
 		child = parent
 	}
@@ -105,11 +105,11 @@ func (f *forger) treeShapes() {
 
 // forgedAnchors adds anchors that the parent's quorum has certified, although no region would accept them.
 func (f *forger) forgedAnchors() {
-	world, acme := testfed.New(1, 1), testfed.NewChild("acme", 4, testfed.Open)
+	world, acme := fsmtest.New(1, 1), fsmtest.NewChild("acme", 4, fsmtest.Open)
 	b := testregion.Anchor(f.t, world, acme, f.step(acme.Federation))
 	under := func(data []byte) *certificate.Bundle {
 		index, forged := b.Anchors[0].Index, *b
-		l := testfed.Sparse{index: data}
+		l := fsmtest.Sparse{index: data}
 		forged.Certificate = world.Certificate("a", index+1, l.Root(index+1), testregion.Start)
 		forged.Anchors = []certificate.Included{{Data: data, Index: index, Path: l.Inclusion(index, index+1)}}
 		return &forged

@@ -16,17 +16,19 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/userfile"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 func newVerifyCommand() *cobra.Command {
-	c := &cobra.Command{Use: "verify BUNDLE", Short: "Check a bundle against a federation document, offline", Args: takes("a bundle"),
+	c := &cobra.Command{
+		Use: "verify BUNDLE", Short: "Check a bundle against a federation document, offline", Args: takes("a bundle"),
 		Long: `verify checks a bundle step by step, and needs only the federation document and no node. For each step, it prints what it checked,
 against what, and the result. BUNDLE may be - for standard input. verify also checks the evidence against a region, which the page
 Network offers.
@@ -76,7 +78,8 @@ Exit codes: 0 the bundle is valid, 3 it is not, 1 it could not be checked.`,
 				err = fmt.Errorf("%w: %w", certificate.ErrNotValid, kind)
 			}
 			return err
-		}}
+		},
+	}
 	neededFlag(c, "federation", "federation document (file)", "the federation document that you trust; if you have none, `bizra federation show --json` prints that of a node")
 	addPinFlag(c)
 	c.Flags().String("ledger", "", "`path` of the ledger that must have the entry (default: any region of the document)")
@@ -90,11 +93,11 @@ const sameSource = "That document comes from the same source as the bundle, whic
 // verifyCommands returns the commands that check a bundle against a federation document. If no file nearby has the document, the first
 // one saves it, and there is a warning. doc is nil if it is not known. node is the option --node, or "".
 func verifyCommands(path string, doc *federation.Document, node string) (commands []string, warning string) {
-	verify := "bizra verify " + words.Shell(path) + " --federation "
+	verify := "bizra verify " + format.Shell(path) + " --federation "
 	file := "federation-of-node.json"
 	if doc != nil {
 		if found := findDocument(doc); found != "" {
-			return []string{verify + words.Path(found)}, ""
+			return []string{verify + format.Path(found)}, ""
 		}
 		file = fmt.Sprintf("federation-%.4x.json", doc.Digest()) // so that it replaces no other document
 	}
@@ -197,8 +200,10 @@ type certified struct {
 }
 
 func certifiedOf(c *checkpoint.Checkpoint, cosigners []string) *certified {
-	return &certified{Origin: c.Origin, Size: c.Size, Root: hex.EncodeToString(c.Root[:]), State: hex.EncodeToString(c.State[:]),
-		TimeMillis: c.TimeMillis, Cosigners: append([]string{}, cosigners...)}
+	return &certified{
+		Origin: c.Origin, Size: c.Size, Root: hex.EncodeToString(c.Root[:]), State: hex.EncodeToString(c.State[:]),
+		TimeMillis: c.TimeMillis, Cosigners: append([]string{}, cosigners...),
+	}
 }
 
 func verify(cmd *cobra.Command, text []byte, doc *federation.Document, earlier bool) error {
@@ -231,7 +236,7 @@ func (v verifyReport) writeTo(w io.Writer) {
 	}
 	if c := v.Inference; c != nil {
 		fmt.Fprintf(w, "answer, as its gateway claims\n  model    %s\n  weights  %s\n  tokens   %s\n  digests  %s\n", visible(c.Model+" at "+c.Backend+", tier "+c.Tier),
-			visible(cmp.Or(c.Weights, "not known")), words.Usage(&c.Answered), visible("request "+cmp.Or(c.Request.Digest, "missing")+", answer "+cmp.Or(c.Answer.Digest, "missing")))
+			visible(cmp.Or(c.Weights, "not known")), describe.Usage(&c.Answered), visible("request "+cmp.Or(c.Request.Digest, "missing")+", answer "+cmp.Or(c.Answer.Digest, "missing")))
 	}
 	if v.Valid && v.Above > 0 {
 		fmt.Fprintf(w, "levels above your document's federation: %d, not checked. Nothing shows here that its ledger was never rewritten\n", v.Above)

@@ -7,14 +7,14 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // madeBundle returns a bundle of the last step of session s1, and its federation document.
 func madeBundle(t testing.TB) (bundle, document []byte) {
 	t.Helper()
-	r := testregion.New(t, testfed.New(4, 1), "a")
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	_, last := r.Session("alice", "s1")
 	bundle, err := r.Bundle(r.Seal(), last.Index, "s1").Marshal()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/sdk/go/testnode"
+	"github.com/bizra/bizra/node/nodetest"
 )
 
 func TestWrapped(t *testing.T) {
@@ -19,8 +19,14 @@ func TestWrapped(t *testing.T) {
 		width int
 		want  string
 	}{
-		{"", 5, ""}, {"hello", 5, "hello"}, {"hello world", 5, "hello |world"}, {"to be or not", 6, "to be |or not"}, {"toolongword", 4, "tool|ongw|ord"},
-		{"a toolongword", 5, "a |toolo|ngwor|d"}, {"a        b", 4, "a    |    |b"}, {"世界 hello", 4, "世界 |hell|o"},
+		{"", 5, ""},
+		{"hello", 5, "hello"},
+		{"hello world", 5, "hello |world"},
+		{"to be or not", 6, "to be |or not"},
+		{"toolongword", 4, "tool|ongw|ord"},
+		{"a toolongword", 5, "a |toolo|ngwor|d"},
+		{"a        b", 4, "a    |    |b"},
+		{"世界 hello", 4, "世界 |hell|o"},
 	} {
 		if got := strings.Join(wrapped(c.text, c.width), "|"); got != c.want {
 			t.Errorf("%q in %d columns: %q, want %q", c.text, c.width, got, c.want)
@@ -40,7 +46,7 @@ func TestFittedHelp(t *testing.T) {
 //
 //test:e2e
 func TestSecurityRegionTextsShowNoControlCharacters(t *testing.T) {
-	n, err := testnode.Start(t.Context())
+	n, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

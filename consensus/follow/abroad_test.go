@@ -15,14 +15,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // mirrorsOn copies region a's ledger on a host and stores the copy on disk.
-func mirrorsOn(t testing.TB, fed *testfed.Federation, h host.Host, dir string, onRefused func(*Refused), peers ...peer.ID) *Mirrors {
+func mirrorsOn(t testing.TB, fed *fsmtest.Federation, h host.Host, dir string, onRefused func(*Refused), peers ...peer.ID) *Mirrors {
 	t.Helper()
 	path := filepath.Join(dir, "a")
 	cfg := mirrorsConfig(h)
@@ -85,7 +85,7 @@ func TestMirrorsOverLibp2p(t *testing.T) {
 		}
 		c.Access = access
 	})
-	added := testfed.Key("a-4")
+	added := fsmtest.Key("a-4")
 	fresh := newHost(t, added, overTCP)
 	knows(fresh, copying)
 	f := followRegionOn(t, fed, fresh, "b", copying.ID())

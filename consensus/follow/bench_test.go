@@ -10,9 +10,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -20,7 +20,7 @@ import (
 // executes all of them. Both use Pebble. The copy can keep up if followed/s is at least committed/s. The first batch opens the sessions.
 func BenchmarkCatchUp(b *testing.B) {
 	const proofs, batch, sealEvery = 16384, 64, 4096
-	fed := testfed.New(2, 3, testfed.DefaultRules, testfed.Open)
+	fed := fsmtest.New(2, 3, fsmtest.DefaultRules, fsmtest.Open)
 	agent := fed.Agent("x", logStart)
 	var committing, following time.Duration
 	rounds := 0
@@ -76,7 +76,7 @@ func commit(b *testing.B, o *origin, raw [][]byte) []fsm.Receipt {
 	return receipts
 }
 
-func pebbleOrigin(b *testing.B, fed *testfed.Federation) *origin {
+func pebbleOrigin(b *testing.B, fed *fsmtest.Federation) *origin {
 	st, err := pebblestore.Open(b.TempDir(), pebblestore.Options{Series: fsm.Series(), Logger: quiet()})
 	if err != nil {
 		b.Fatal(err)
@@ -95,7 +95,7 @@ func pebbleOrigin(b *testing.B, fed *testfed.Federation) *origin {
 }
 
 // catchUp follows an origin with an empty copy until the copy has all entries.
-func catchUp(b *testing.B, fed *testfed.Federation, o *origin) {
+func catchUp(b *testing.B, fed *fsmtest.Federation, o *origin) {
 	dir := b.TempDir()
 	ctx, cancel := context.WithCancel(context.Background())
 	n := newMesh(ctx)

@@ -12,11 +12,11 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // adopt changes the origin's document and puts the new version in force.
@@ -24,7 +24,7 @@ func (o *origin) adopt(change func(*federation.Document)) *origin {
 	o.t.Helper()
 	next := o.fed.Next(change)
 	proof := o.fed.Operator(o.region, o.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
-		d.Nonce = testfed.Key(fmt.Sprintf("adopt %d", next.Document.Version)).Seed()
+		d.Nonce = fsmtest.Key(fmt.Sprintf("adopt %d", next.Document.Version)).Seed()
 	})
 	if r := o.apply(fsm.EncodeAdopt(o.now, proof.Canonical(), next.Document.Canonical())).Receipts[0]; !r.Accepted() {
 		o.t.Fatalf("adoption: %v %s", r.Code, r.Reason)
@@ -46,7 +46,7 @@ func long(d *federation.Document) {
 	}
 }
 
-func oneRegion() *testfed.Federation { return testfed.New(1, 1, testfed.Open) }
+func oneRegion() *fsmtest.Federation { return fsmtest.New(1, 1, fsmtest.Open) }
 
 // replicaOwning returns an empty replica that has this document.
 func replicaOwning(t testing.TB, own *federation.Document) *fsm.Machine {
@@ -67,7 +67,7 @@ func TestFollowersGoThroughAdoptions(t *testing.T) {
 			bubble(t, func(t *testing.T, n *mesh) {
 				versions := map[int]*federation.Document{1: first.Document}
 				o := newOrigin(t, first, "a").grow(20)
-				o.adopt(testfed.Stricter).grow(5).seal()
+				o.adopt(fsmtest.Stricter).grow(5).seal()
 				versions[2] = o.fed.Document
 				o.adopt(long)
 				versions[3] = o.fed.Document
@@ -100,7 +100,7 @@ func TestFollowerOfAnotherDocument(t *testing.T) {
 		first := oneRegion()
 		o := newOrigin(t, first, "a").grow(5)
 		at := o.m.Size()
-		o.adopt(testfed.Stricter).grow(5)
+		o.adopt(fsmtest.Stricter).grow(5)
 		n.add("v1", serves(o.server()))
 		n.add("v2", nil)
 		n.add("v3", nil)

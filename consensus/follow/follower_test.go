@@ -14,9 +14,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // bubble runs a test in virtual time, with a mesh whose peers are removed at the end.
@@ -303,7 +303,7 @@ func TestReplicaThatDivergedStops(t *testing.T) {
 			return m
 		}, "its first 51 entries have root", true},
 		{"the founding document is another", func(t *testing.T, o *origin) *fsm.Machine {
-			return replicaOf(t, testfed.New(2, 3), "a")
+			return replicaOf(t, fsmtest.New(2, 3), "a")
 		}, "this node does not have document", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {

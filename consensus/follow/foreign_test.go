@@ -14,8 +14,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // abroad collects what a follower of another region reports.
@@ -91,7 +91,7 @@ func TestARegionBeforeItsFirstElection(t *testing.T) {
 }
 
 // presentOrigin returns an origin that uses the virtual time as log time.
-func presentOrigin(t testing.TB, fed *testfed.Federation) *origin {
+func presentOrigin(t testing.TB, fed *fsmtest.Federation) *origin {
 	return newOriginAt(t, fed, "a", time.Now().UnixMilli())
 }
 

@@ -17,10 +17,10 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const logStart = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
@@ -28,24 +28,24 @@ const logStart = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
 // origin is a region's ledger that tests extend.
 type origin struct {
 	t      testing.TB
-	fed    *testfed.Federation
+	fed    *fsmtest.Federation
 	region string
 	st     store.Store
 	m      *fsm.Machine
 	feed   *Feed
-	agent  *testfed.Sender
+	agent  *fsmtest.Sender
 	raft   uint64
 	now    int64
 	opened int
 }
 
-func newOrigin(t testing.TB, fed *testfed.Federation, region string) *origin {
+func newOrigin(t testing.TB, fed *fsmtest.Federation, region string) *origin {
 	t.Helper()
 	return newOriginAt(t, fed, region, logStart)
 }
 
 // newOriginAt returns an origin whose log time starts at now.
-func newOriginAt(t testing.TB, fed *testfed.Federation, region string, now int64) *origin {
+func newOriginAt(t testing.TB, fed *fsmtest.Federation, region string, now int64) *origin {
 	t.Helper()
 	o := &origin{t: t, fed: fed, region: region, st: store.NewMemory(), feed: NewFeed(0), now: now}
 	m, err := fsm.Open(o.st, fsm.Config{Region: region})
@@ -144,7 +144,7 @@ func (o *origin) server() *Server {
 func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 // replicaOf returns an empty replica of a region.
-func replicaOf(t testing.TB, fed *testfed.Federation, region string) *fsm.Machine {
+func replicaOf(t testing.TB, fed *fsmtest.Federation, region string) *fsm.Machine {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: region, Document: documentOf(fed.Document)})
 	if err != nil {
@@ -328,7 +328,7 @@ type run struct {
 }
 
 // start follows region a with an empty replica. Its streams end with stop.
-func start(t testing.TB, fed *testfed.Federation, n *mesh, change ...func(*Config)) *run {
+func start(t testing.TB, fed *fsmtest.Federation, n *mesh, change ...func(*Config)) *run {
 	t.Helper()
 	return startWith(t, replicaOf(t, fed, "a"), n, change...)
 }

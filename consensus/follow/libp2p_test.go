@@ -17,10 +17,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peerstore"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -68,16 +68,18 @@ type following struct {
 	cancel  context.CancelFunc
 }
 
-func followOn(t testing.TB, fed *testfed.Federation, h host.Host, peers ...peer.ID) *following {
+func followOn(t testing.TB, fed *fsmtest.Federation, h host.Host, peers ...peer.ID) *following {
 	t.Helper()
 	return followRegionOn(t, fed, h, "a", peers...)
 }
 
-func followRegionOn(t testing.TB, fed *testfed.Federation, h host.Host, region string, peers ...peer.ID) *following {
+func followRegionOn(t testing.TB, fed *fsmtest.Federation, h host.Host, region string, peers ...peer.ID) *following {
 	t.Helper()
 	r := &following{replica: replicaOf(t, fed, region), done: make(chan error, 1)}
-	f, err := New(Config{Host: h, Region: region, Replica: r.replica, Peers: func() []peer.ID { return peers }, Voters: func() []peer.ID { return peers },
-		OnAdvance: func(int64, bool) {}, OnExecuted: func(*fsm.Seal) {}, OpenEntries: ParseEntries, Logger: quiet()})
+	f, err := New(Config{
+		Host: h, Region: region, Replica: r.replica, Peers: func() []peer.ID { return peers }, Voters: func() []peer.ID { return peers },
+		OnAdvance: func(int64, bool) {}, OnExecuted: func(*fsm.Seal) {}, OpenEntries: ParseEntries, Logger: quiet(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -202,7 +204,7 @@ func TestWhoMayNotFollowLearnsNothing(t *testing.T) {
 	o := newOrigin(t, fed, "a").grow(10)
 	voter := newHost(t, fed.Nodes["a"][0], overTCP)
 	srv := serveOn(t, o, voter)
-	for name, key := range map[string]*pci.PrivateKey{"stranger": testfed.Key("mallory"), "node of another region that does not vote": testfed.Key("b-9")} {
+	for name, key := range map[string]*pci.PrivateKey{"stranger": fsmtest.Key("mallory"), "node of another region that does not vote": fsmtest.Key("b-9")} {
 		h := newHost(t, key, overTCP)
 		knows(h, voter)
 		before := srv.streams.Stats().Refused

@@ -13,9 +13,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // disk is a store that stays open when a copy is closed.
@@ -26,7 +26,7 @@ func (disk) Close() error { return nil }
 // disks has the stores of a node's copies, and counts what happens to them.
 type disks struct {
 	mu        sync.Mutex
-	fed       *testfed.Federation
+	fed       *fsmtest.Federation
 	stores    map[string]store.Store
 	opened    map[string]int
 	discarded map[string]int
@@ -34,7 +34,7 @@ type disks struct {
 	wrap      func(store.Store) store.Store // changes the store that the next opening returns
 }
 
-func newDisks(fed *testfed.Federation) *disks {
+func newDisks(fed *fsmtest.Federation) *disks {
 	return &disks{fed: fed, stores: map[string]store.Store{}, opened: map[string]int{}, discarded: map[string]int{}, openErr: map[string]error{}}
 }
 

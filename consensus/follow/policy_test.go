@@ -9,13 +9,13 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // TestAMirrorThatLagsIsKept: the copy does not have the region's last vote yet. It has earlier votes, perhaps as its last entry.
 func TestAMirrorThatLagsIsKept(t *testing.T) {
-	fed := testfed.New(2, 1)
+	fed := fsmtest.New(2, 1)
 	a, b := testregion.New(t, fed, "a"), testregion.New(t, fed, "b")
 	vote := func(s *fsm.Seal, from int64) {
 		t.Helper()

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
-func openFed() *testfed.Federation { return testfed.New(2, 3, testfed.Open) }
+func openFed() *fsmtest.Federation { return fsmtest.New(2, 3, fsmtest.Open) }
 
 // TestFramesComeInOrder reads a ledger with seals frame by frame.
 func TestFramesComeInOrder(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // standingBy is a voter of region b with standbys, next to a voter whose copies follow their regions.
@@ -29,7 +29,7 @@ type standingBy struct {
 	server    *Server // of the other voter
 }
 
-func peerOf(t *testing.T, fed *testfed.Federation, region string, voter int) peer.ID {
+func peerOf(t *testing.T, fed *fsmtest.Federation, region string, voter int) peer.ID {
 	t.Helper()
 	id := p2p.PeerID(fed.Nodes[region][voter].Public())
 	return id

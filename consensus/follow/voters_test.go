@@ -10,15 +10,15 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestAVoterThatTwoRegionsName checks that a node belongs to both regions if both list it, because nobody else can tell which one is right.
 func TestAVoterThatTwoRegionsName(t *testing.T) {
 	s := &Mirrors{cfg: MirrorsConfig{Regions: []string{"a", "b"}}, byMirror: map[string]map[peer.ID]p2p.ForeignVoter{}}
 	voter := func(name string) fsm.Voter {
-		return fsm.Voter{NodeKey: testfed.Key(name).Public(), Addresses: []string{name}}
+		return fsm.Voter{NodeKey: fsmtest.Key(name).Public(), Addresses: []string{name}}
 	}
 	for i, c := range []struct {
 		region string
@@ -35,7 +35,7 @@ func TestAVoterThatTwoRegionsName(t *testing.T) {
 		s.setVoters(c.region, c.names)
 		var of [2]p2p.ForeignVoter
 		for j, name := range []string{"x", "y"} {
-			id := p2p.PeerID(testfed.Key(name).Public())
+			id := p2p.PeerID(fsmtest.Key(name).Public())
 			of[j] = s.Voters()[id]
 			if len(of[j].Addresses) != len(of[j].Regions) {
 				t.Errorf("step %d: %s is named by %v, with the addresses %v", i, name, of[j].Regions, of[j].Addresses)
@@ -57,7 +57,7 @@ func TestNoRegionTakesAnothersVoter(t *testing.T) {
 			n.add("a1", serves(origins["a"].server()))
 			n.add("b1", serves(origins["b"].server()))
 			disks, peers := newDisks(fed), map[string][]peer.ID{"a": {"a1"}, "b": {"b1"}}
-			added := testfed.Key("a-4")
+			added := fsmtest.Key("a-4")
 			id := p2p.PeerID(added.Public())
 			s := startMirrors(t, disks, told, n, peers)
 			for _, region := range order {
@@ -90,7 +90,7 @@ func TestVotersOfTheLedgerCount(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		added := testfed.Key("a-4")
+		added := fsmtest.Key("a-4")
 		id := p2p.PeerID(added.Public())
 		if len(s.Voters()) != 3 || access.Role(id) != p2p.Stranger {
 			t.Fatalf("before: %v", s.Voters())

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -36,7 +36,7 @@ func (s *fakeState) Close() error {
 // certifiedRegion returns a region in which an agent has opened a session, and the certificate of that.
 func certifiedRegion(t *testing.T, agent string) (*fakeState, func() attest.NewCertificate) {
 	t.Helper()
-	r := testregion.New(t, testfed.New(1, 1, testfed.Open), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
 	r.Session(agent, "s")
 	seal := r.Seal()
 	cert := attest.NewCertificate{Origin: "a", Size: seal.Size, Note: r.Certify(seal)}

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -23,7 +23,7 @@ func (m *countedMachine) Close() error {
 }
 
 func TestAMachineStaysOpenForItsViews(t *testing.T) {
-	state := testregion.New(t, testfed.New(1, 1), "a").Machine
+	state := testregion.New(t, fsmtest.New(1, 1), "a").Machine
 	synctest.Test(t, func(t *testing.T) {
 		var c Current[*countedMachine]
 		old, next := &countedMachine{ViewOpener: state}, &countedMachine{ViewOpener: state}

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testhosts"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -40,7 +40,7 @@ func (f *fakeRaft) LeaderID() raft.ServerID { return f.leader }
 // ledgerOf returns a state in which each of these agents has opened a session.
 func ledgerOf(t *testing.T, agents ...string) *fsm.Machine {
 	t.Helper()
-	r := testregion.New(t, testfed.New(1, 1, testfed.Open), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
 	for _, agent := range agents {
 		r.Session(agent, "s-"+agent)
 	}
@@ -56,10 +56,12 @@ func memberOf(t *testing.T, own, regions *fsm.Machine) *Reader {
 		srv := Serve(n.Host, n.Access, func() Raft { return voter })
 		t.Cleanup(func() { _ = srv.Close() })
 	}
-	return &Reader{Host: nodes[3].Host, State: own, Feed: follow.NewFeed(own.Size()),
+	return &Reader{
+		Host: nodes[3].Host, State: own, Feed: follow.NewFeed(own.Size()),
 		Raft: func() Raft { return nil }, Leader: func() peer.ID { return "" },
 		Voters: func() []peer.ID { return []peer.ID{nodes[1].ID()} }, NearestVoter: nodes[1].ID,
-		CanCatchUp: func() error { return nil }, Expect: func(int64) {}, OnDiffers: func(error) {}}
+		CanCatchUp: func() error { return nil }, Expect: func(int64) {}, OnDiffers: func(error) {},
+	}
 }
 
 func TestMemberComparesItsLedger(t *testing.T) {
@@ -105,7 +107,7 @@ func TestMemberThatIsBehindAnswersNoRead(t *testing.T) {
 // FuzzRequest checks that a voter answers only requests of the known version, and never with more entries than it has.
 func FuzzRequest(f *testing.F) {
 	testhosts.Seed(f, &request{Version: version}, &request{Version: version, Size: 1 << 40, Applied: true}, &request{Version: version, Size: -1}, &request{})
-	voter := &fakeRaft{state: testregion.New(f, testfed.New(1, 1), "a").Machine}
+	voter := &fakeRaft{state: testregion.New(f, fsmtest.New(1, 1), "a").Machine}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var req request
 		if p2p.Unmarshal(b, &req) != nil {

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // A document is adopted while proofs are committed. Every voter must use it, including one that needs a snapshot. Proofs with
@@ -24,7 +24,7 @@ func TestRealRegionAdopts(t *testing.T) {
 	agent := first.Agent("agent-1", time.Now().UnixMilli())
 	c.submit(l, agent, "s-first")
 	away, behind := c.takeDown(l)
-	second := first.Next(testfed.Stricter)
+	second := first.Next(fsmtest.Stricter)
 	proof := first.Operator("a", time.Now().UnixMilli()).Sign(fsm.ActionFederationAdopt, second.Adopts(), "")
 
 	var wg sync.WaitGroup

@@ -9,7 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 //test:e2e
@@ -57,7 +57,7 @@ func TestARepeatStoresATextAtMostOnce(t *testing.T) {
 		"new-key": {want: 0, before: func(first, _ fsm.Receipt) {
 			revoke(first.AgentID)
 			successor := c.fed.Agent(first.AgentID, 0)
-			successor.Key = testfed.Key("successor")
+			successor.Key = fsmtest.Key("successor")
 			c.commit(leader, operator.Register("a", successor))
 		}},
 	} {

@@ -19,9 +19,9 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/sim/linear"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/linear"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // The test fails if it did less than this.
@@ -142,14 +142,16 @@ type caller struct {
 	l      *linearRun
 	number int
 	rng    *rand.Rand
-	agent  *testfed.Sender
+	agent  *fsmtest.Sender
 	others []any
 	known  map[string]linear.Tip
 }
 
 func (l *linearRun) caller(number int, seed uint64) *caller {
-	c := &caller{l: l, number: number, rng: rand.New(rand.NewPCG(seed, uint64(number))), known: map[string]linear.Tip{},
-		agent: l.c.fed.Agent(fmt.Sprintf("client-%d", number), 0)}
+	c := &caller{
+		l: l, number: number, rng: rand.New(rand.NewPCG(seed, uint64(number))), known: map[string]linear.Tip{},
+		agent: l.c.fed.Agent(fmt.Sprintf("client-%d", number), 0),
+	}
 	for i := range linearClients {
 		if i != number {
 			c.others = append(c.others, fmt.Sprintf("client-%d", i))
@@ -312,8 +314,10 @@ func (l *linearRun) settle() (settled int) {
 				return fmt.Errorf("a step of unknown outcome became %v: %w", r.Code, err)
 			}
 			settled++
-			l.history[p.session] = append(l.history[p.session], porcupine.Operation{ClientId: p.client, Input: p.input, Call: p.call,
-				Output: linear.Output{Won: won, Head: r.Head}, Return: math.MaxInt64})
+			l.history[p.session] = append(l.history[p.session], porcupine.Operation{
+				ClientId: p.client, Input: p.input, Call: p.call,
+				Output: linear.Output{Won: won, Head: r.Head}, Return: math.MaxInt64,
+			})
 		}
 		return v.Close()
 	})

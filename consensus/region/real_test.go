@@ -19,16 +19,16 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // realRegion is a region with libp2p on loopback, bolt, Pebble and the real state machine.
 type realRegion struct {
 	t     *testing.T
-	fed   *testfed.Federation
+	fed   *fsmtest.Federation
 	nodes []*realNode
 	tune  []func(n *realNode, cfg *Config)
 
@@ -87,7 +87,7 @@ const steadyTimeout = 15 * time.Second
 
 func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {
 	t.Helper()
-	c := &realRegion{t: t, fed: testfed.New(1, 3, testfed.Open), tune: tune}
+	c := &realRegion{t: t, fed: fsmtest.New(1, 3, fsmtest.Open), tune: tune}
 	var hosts []host.Host
 	for range 3 {
 		hosts = append(hosts, newHost(t))
@@ -209,7 +209,7 @@ func (c *realRegion) leader() *realNode {
 }
 
 // submit commits a proof that opens a session, and returns the receipt.
-func (c *realRegion) submit(n *realNode, agent *testfed.Sender, session string) fsm.Receipt {
+func (c *realRegion) submit(n *realNode, agent *fsmtest.Sender, session string) fsm.Receipt {
 	c.t.Helper()
 	agent.NowMillis = time.Now().UnixMilli()
 	env := agent.Sign("session.open", map[string]any{"region": "a", "session": session}, "")

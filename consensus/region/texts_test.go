@@ -13,9 +13,9 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // filesWith lists the files of a home that contain a text, as somebody who reads the disk would find it.
@@ -41,7 +41,7 @@ func filesWith(t *testing.T, home, text string) (files []string) {
 }
 
 // submitWith commits a proof with its own session and a detached reason.
-func (c *realRegion) submitWith(n *realNode, agent *testfed.Sender, session, reason string) fsm.Receipt {
+func (c *realRegion) submitWith(n *realNode, agent *fsmtest.Sender, session, reason string) fsm.Receipt {
 	c.t.Helper()
 	text := detached.Text{Salt: [32]byte{1}, Text: reason}
 	d, err := text.Digest()

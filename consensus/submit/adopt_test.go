@@ -11,10 +11,10 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // A document of any size must reach the leader from any node, together with its proof. It gets into the log only if an operator sent it.
@@ -25,7 +25,7 @@ func TestAdoptTravels(t *testing.T) {
 				c := newCast(t, 3, 1, nil)
 				c.lead(0)
 				document := bytes.Repeat([]byte("d"), federation.DocumentBytesMax)
-				proof := c.Fed.Operator("a", startMillis).Sign(fsm.ActionFederationAdopt, c.Fed.Next(testfed.Stricter).Adopts(), "")
+				proof := c.Fed.Operator("a", startMillis).Sign(fsm.ActionFederationAdopt, c.Fed.Next(fsmtest.Stricter).Adopts(), "")
 				o, err := c.queues[from].Adopt(t.Context(), proof.Canonical(), document)
 				if err != nil || o.Reject != nil || o.Receipt.Digest != proof.Digest() {
 					t.Fatalf("outcome %+v, %v", o, err)
@@ -34,7 +34,7 @@ func TestAdoptTravels(t *testing.T) {
 				if len(leader.documents) != 1 || !bytes.Equal(leader.documents[0], document) {
 					t.Fatalf("%d documents came to the leader", len(leader.documents))
 				}
-				theirs := c.agent.Sign(fsm.ActionFederationAdopt, c.Fed.Next(testfed.Stricter).Adopts(), "")
+				theirs := c.agent.Sign(fsm.ActionFederationAdopt, c.Fed.Next(fsmtest.Stricter).Adopts(), "")
 				if o, err := c.queues[from].Adopt(t.Context(), theirs.Canonical(), document); err != nil || o.Reject != nil {
 					t.Fatalf("an agent's: %+v, %v", o, err)
 				}

@@ -19,10 +19,10 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -74,7 +74,7 @@ func castWithOneAddress(t *testing.T) *cast {
 
 // connect returns a client with a new key that is connected to a node.
 func (c *cast) connect(t *testing.T, key string, node int) host.Host {
-	client := c.NewHost(t, testfed.Key(key))
+	client := c.NewHost(t, fsmtest.Key(key))
 	to := c.Nodes[node].Host
 	if err := client.Connect(t.Context(), peer.AddrInfo{ID: to.ID(), Addrs: to.Addrs()}); err != nil {
 		t.Fatal(err)

@@ -19,10 +19,10 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // sizes returns the number of proofs in each log entry so far.
@@ -133,7 +133,7 @@ func TestWaitingCostsLittleWithDistantVoters(t *testing.T) {
 func TestSubmissionKeepsItsOrderAcrossEntries(t *testing.T) {
 	r := alone()
 	q := queueOver(r, Config{})
-	agent := testfed.New(1, 1).Agent("agent", startMillis)
+	agent := fsmtest.New(1, 1).Agent("agent", startMillis)
 	var raw [][]byte
 	for i := range 40 {
 		raw = append(raw, agent.Sign("note", map[string]any{"text": strings.Repeat("x", 30<<10), "number": i}, "").Canonical())
@@ -164,7 +164,7 @@ func TestSubmissionKeepsItsOrderAcrossEntries(t *testing.T) {
 // A proof with a document gets a log entry of its own.
 func TestAdoptGoesAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fed := testfed.New(1, 1)
+		fed := fsmtest.New(1, 1)
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
 		err := access.SetDocument(fed.Document)
 		if err != nil {

@@ -13,10 +13,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peerstore"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -32,8 +32,10 @@ func openTo(t *testing.T, c *cast) *Queue {
 	if err := c.queues[0].Close(); err != nil {
 		t.Fatal(err)
 	}
-	in := New(Config{Host: leader.Host, Access: access, Region: func() Region { return c.regions[0] }, Voters: c.VoterIDs,
-		Committed: func(int, time.Duration) {}, Overloaded: func(int) {}})
+	in := New(Config{
+		Host: leader.Host, Access: access, Region: func() Region { return c.regions[0] }, Voters: c.VoterIDs,
+		Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
+	})
 	t.Cleanup(func() { _ = in.Close() })
 	return in
 }
@@ -41,7 +43,7 @@ func openTo(t *testing.T, c *cast) *Queue {
 // client returns a new host that knows the leader's address.
 func (c *cast) client(t *testing.T, name string) host.Host {
 	t.Helper()
-	h := c.NewHost(t, testfed.Key(name))
+	h := c.NewHost(t, fsmtest.Key(name))
 	h.Peerstore().AddAddrs(c.Nodes[0].ID(), c.Nodes[0].Host.Addrs(), peerstore.PermanentAddrTTL)
 	return h
 }

@@ -16,8 +16,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -162,7 +162,7 @@ type cast struct {
 	regions []*fakeRegion
 	queues  []*Queue
 	counts  []*counts // by node
-	agent   *testfed.Sender
+	agent   *fsmtest.Sender
 }
 
 // counts has the numbers of what a node did.
@@ -203,8 +203,10 @@ func castOn(t testing.TB, hosts *testhosts.Region, tune func(*Config)) *cast {
 		servers = append(servers, raft.Server{Suffrage: raft.Voter, ID: n.RaftID()})
 	}
 	for i, n := range c.Nodes {
-		cfg := Config{Host: n.Host, Access: n.Access, Voters: c.VoterIDs, Region: func() Region { return nil }, Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
-			patience: 30 * time.Second, attemptTimeout: 30 * time.Second, retryBase: 5 * time.Millisecond}
+		cfg := Config{
+			Host: n.Host, Access: n.Access, Voters: c.VoterIDs, Region: func() Region { return nil }, Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
+			patience: 30 * time.Second, attemptTimeout: 30 * time.Second, retryBase: 5 * time.Millisecond,
+		}
 		if i < voters {
 			r := &fakeRegion{self: n.RaftID(), servers: servers, leader: &c.leader}
 			c.regions = append(c.regions, r)
@@ -230,7 +232,7 @@ func (c *cast) lead(i int) {
 // proofs returns signed envelopes as they are sent.
 func (c *cast) proofs(n int) [][]byte { return proofsBy(c.agent, n) }
 
-func proofsBy(agent *testfed.Sender, n int) [][]byte {
+func proofsBy(agent *fsmtest.Sender, n int) [][]byte {
 	raw := make([][]byte, n)
 	for i := range raw {
 		raw[i] = agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": "s"}, "").Canonical()
@@ -240,7 +242,7 @@ func proofsBy(agent *testfed.Sender, n int) [][]byte {
 
 // proofsOf returns proofs of an agent with this ID.
 func proofsOf(id string, n int) [][]byte {
-	return proofsBy(testfed.New(1, 1, testfed.Open).Agent(id, startMillis), n)
+	return proofsBy(fsmtest.New(1, 1, fsmtest.Open).Agent(id, startMillis), n)
 }
 
 // forged changes a proof so that its signature is invalid.

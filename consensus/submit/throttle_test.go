@@ -7,17 +7,17 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestUsedUpQuotaIsHeldBack checks that an agent with an exhausted quota uses little room in Raft's log until its next quota begins.
 func TestUsedUpQuotaIsHeldBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-		fed := testfed.New(1, 1)
+		fed := fsmtest.New(1, 1)
 		until := time.Now().Add(time.Hour)
 		r := alone()
 		r.apply = func(command []byte) ([]fsm.Receipt, error) {
@@ -96,11 +96,11 @@ func TestProofsWithoutAnEntryAreBounded(t *testing.T) {
 
 func TestLimitedAgentsAreHeldBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fed := testfed.New(1, 1)
+		fed := fsmtest.New(1, 1)
 		now := time.Now().UnixMilli()
 		alice, bob := fed.Agent("alice", now), fed.Agent("bob", now)
 		thief := fed.Agent("alice", now) // uses alice's name with another key, and must not use up her limit
-		thief.Key = testfed.Key("thief")
+		thief.Key = fsmtest.Key("thief")
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
 		recorded := map[[32]byte]fsm.Receipt{}
 		r := alone()
@@ -143,7 +143,7 @@ func TestLimitedAgentsAreHeldBack(t *testing.T) {
 		q.Limit(limited)
 		for _, c := range []struct {
 			name string
-			of   *testfed.Sender
+			of   *fsmtest.Sender
 			want int
 		}{{"another agent", bob, 2 * throttledBurst}, {"another key", thief, 2 * throttledBurst}, {"the agent", alice, throttledBurst}, {"the agent again", alice, 0}} {
 			if n := submit(proofsBy(c.of, 2*throttledBurst)); n != c.want {

@@ -16,11 +16,11 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -30,7 +30,7 @@ type machine struct {
 	index uint64
 }
 
-func newMachine(t testing.TB, fed *testfed.Federation) *machine {
+func newMachine(t testing.TB, fed *fsmtest.Federation) *machine {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
 	if err != nil {
@@ -87,9 +87,9 @@ func voterChange(op string, node federation.Key, name string, more ...string) ma
 
 // keyCast is a region with one voter, and a node that becomes the second voter by an entry.
 type keyCast struct {
-	fed    *testfed.Federation
+	fed    *fsmtest.Federation
 	state  *machine
-	op     *testfed.Sender // the region's operator
+	op     *fsmtest.Sender // the region's operator
 	node   *pci.PrivateKey
 	entry  int64
 	sender peer.ID
@@ -98,7 +98,7 @@ type keyCast struct {
 
 func newKeyCast(t testing.TB) *keyCast {
 	t.Helper()
-	k := &keyCast{fed: testfed.New(2, 1, testfed.Open), node: testfed.Key("new-node")}
+	k := &keyCast{fed: fsmtest.New(2, 1, fsmtest.Open), node: fsmtest.Key("new-node")}
 	k.state, k.op = newMachine(t, k.fed), k.fed.Operator("a", startMillis)
 	k.entry = k.state.submit(t, k.op.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterAdd, k.node.Public(), "a-2"), ""))
 	id := p2p.PeerID(k.fed.Nodes["a"][0].Public())
@@ -116,22 +116,26 @@ func (k *keyCast) keys() RegionKeys { return RegionKeys{k.fed.LogKeys["a"], k.fe
 func noKeys() (RegionKeys, error) { return RegionKeys{}, nil }
 
 func (k *keyCast) request() keysRequest {
-	return keysRequest{Region: "a", Document: k.fed.Document.Digest(), LogSeed: seedOf(k.keys().Log), CosignSeed: seedOf(k.keys().Cosign),
-		Entry: k.entry, Senders: []string{k.sender.String()}}
+	return keysRequest{
+		Region: "a", Document: k.fed.Document.Digest(), LogSeed: seedOf(k.keys().Log), CosignSeed: seedOf(k.keys().Cosign),
+		Entry: k.entry, Senders: []string{k.sender.String()},
+	}
 }
 
 func (k *keyCast) taker(home RaftHistory) *keyTaker {
-	return &keyTaker{access: k.access, self: k.node.Public(), cfg: KeysConfig{Region: "a", Read: k.state.read, Entries: k.state.Size,
+	return &keyTaker{access: k.access, self: k.node.Public(), cfg: KeysConfig{
+		Region: "a", Read: k.state.read, Entries: k.state.Size,
 		Home: func() (RaftHistory, error) { return home, nil },
 		Own:  noKeys, Store: func(RegionKeys) error { return nil }, StartAsAdded: func(context.Context, []raft.ServerID) error { return nil },
-		Logger: slog.New(slog.DiscardHandler)}}
+		Logger: slog.New(slog.DiscardHandler),
+	}}
 }
 
 // The receiver must detect each fault.
 func TestKeysReceiverRefuses(t *testing.T) {
 	k := newKeyCast(t)
 	other := k.state.submit(t, k.op.Sign(fsm.ActionRegionVoter,
-		voterChange(fsm.VoterAdd, testfed.Key("somebody else").Public(), "a-3"), ""))
+		voterChange(fsm.VoterAdd, fsmtest.Key("somebody else").Public(), "a-3"), ""))
 	session := k.state.submit(t, k.fed.Agent("x", startMillis).Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": "s"}, ""))
 	for name, test := range map[string]struct {
 		change func(r *keysRequest)
@@ -186,7 +190,7 @@ func TestKeysReceiverRefuses(t *testing.T) {
 			if !request.hasKeys() && test.signer != "none" {
 				signer := k.keys().Log
 				if test.signer != "" {
-					signer = testfed.Key(test.signer)
+					signer = fsmtest.Key(test.signer)
 				}
 				if err := request.sign(k.node.Public(), signer); err != nil {
 					t.Fatal(err)
@@ -251,7 +255,7 @@ func TestKeysReceiverTakes(t *testing.T) {
 	}
 }
 
-func keysOf(fed *testfed.Federation, region string) func() (RegionKeys, error) {
+func keysOf(fed *fsmtest.Federation, region string) func() (RegionKeys, error) {
 	return func() (RegionKeys, error) { return RegionKeys{fed.LogKeys[region], fed.Cosign[region]}, nil }
 }
 
@@ -266,7 +270,7 @@ func TestKeysSenderRefuses(t *testing.T) {
 	if r, err := checked(k.keys(), k.node.Public()); err != nil || r.Entry != k.entry || r.Document != k.fed.Document.Digest() {
 		t.Fatalf("for the node that the entry names: %+v, %v", r, err)
 	}
-	_, err := checked(k.keys(), testfed.Key("stranger").Public())
+	_, err := checked(k.keys(), fsmtest.Key("stranger").Public())
 	check.ErrorIs(t, err, ErrKeysRefused)
 	_, err = checked(k.keys(), k.fed.Nodes["a"][0].Public())
 	check.ErrorIs(t, err, ErrKeysRefused) // a founding voter has the keys already
@@ -336,22 +340,26 @@ func TestKeysOverTheNetwork(t *testing.T) {
 	var logs bytes.Buffer
 	var starts, stores atomic.Int32
 	home := RaftNone
-	server, err := ServeKeys(added.Host, added.Access, KeysConfig{Region: "a", Read: state.read, Entries: state.Size,
+	server, err := ServeKeys(added.Host, added.Access, KeysConfig{
+		Region: "a", Read: state.read, Entries: state.Size,
 		Home: func() (RaftHistory, error) { return home, nil }, Own: noKeys,
 		Store: func(keys RegionKeys) error {
 			stores.Add(1)
 			return keys.fit(net.Fed.Document, "a")
 		},
 		StartAsAdded: func(context.Context, []raft.ServerID) error { starts.Add(1); home = RaftAdded; return nil },
-		Logger:       slog.New(slog.NewTextHandler(&logs, &slog.HandlerOptions{Level: slog.LevelDebug}))})
+		Logger:       slog.New(slog.NewTextHandler(&logs, &slog.HandlerOptions{Level: slog.LevelDebug})),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { server.Close() })
 	configuration := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: voter.RaftID()}}}
 	sender := func(n *testhosts.Node) *KeySender {
-		return &KeySender{Host: n.Host, Region: "a", Read: state.read, Keys: keysOf(net.Fed, "a"),
-			Configuration: func() raft.Configuration { return configuration }}
+		return &KeySender{
+			Host: n.Host, Region: "a", Read: state.read, Keys: keysOf(net.Fed, "a"),
+			Configuration: func() raft.Configuration { return configuration },
+		}
 	}
 	check.ErrorIs(t, sender(other).SendKeys(t.Context(), added.Key.Public()), p2p.ErrCallRefused)
 	if stores.Load() != 0 {
@@ -394,8 +402,10 @@ func TestKeysRequestDoesNotPrint(t *testing.T) {
 	slog.New(slog.NewJSONHandler(&text, nil)).Info("x", "request", request, "seed", request.LogSeed)
 	for _, s := range []seed{request.LogSeed, request.CosignSeed} {
 		raw := [32]byte(s)
-		for _, form := range []string{fmt.Sprintf("%x", raw), fmt.Sprint(raw), strings.Trim(fmt.Sprint(raw), "[]"), string(raw[:]),
-			strings.ReplaceAll(strings.Trim(fmt.Sprint(raw), "[]"), " ", ",")} {
+		for _, form := range []string{
+			fmt.Sprintf("%x", raw), fmt.Sprint(raw), strings.Trim(fmt.Sprint(raw), "[]"), string(raw[:]),
+			strings.ReplaceAll(strings.Trim(fmt.Sprint(raw), "[]"), " ", ","),
+		} {
 			if strings.Contains(text.String(), form) {
 				t.Errorf("a secret is in %s", text.String())
 			}
@@ -420,11 +430,11 @@ func TestKeysRequestDoesNotPrint(t *testing.T) {
 
 // The entry that adds a voter must stay valid after the region's operators have changed.
 func TestKeysAreHandedOverAfterTheOperatorsChanged(t *testing.T) {
-	fed := testfed.New(1, 1, testfed.Open)
-	m, node := newMachine(t, fed), testfed.Key("new-node")
+	fed := fsmtest.New(1, 1, fsmtest.Open)
+	m, node := newMachine(t, fed), fsmtest.Key("new-node")
 	op := fed.Operator("a", startMillis)
 	index := m.submit(t, op.Sign(fsm.ActionRegionVoter, voterChange(fsm.VoterAdd, node.Public(), "a-2"), ""))
-	next := fed.Next(func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{testfed.Key("fresh").Public()} })
+	next := fed.Next(func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{fsmtest.Key("fresh").Public()} })
 	if r := m.apply(t, fsm.EncodeAdopt(startMillis, op.Sign(fsm.ActionFederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))[0].Receipts[0]; !r.Accepted() {
 		t.Fatalf("refused: %s", r.Message())
 	}

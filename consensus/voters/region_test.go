@@ -21,10 +21,10 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -32,7 +32,7 @@ import (
 type liveNode struct {
 	*testhosts.Node
 	t        *testing.T
-	fed      *testfed.Federation
+	fed      *fsmtest.Federation
 	home     string
 	region   *region.Region
 	asker    *Asker

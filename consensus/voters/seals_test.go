@@ -18,8 +18,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -60,12 +60,14 @@ func (r *replicas) compare() {
 }
 
 func (x *replica) compare() {
-	x.seals = NewSeals(SealsConfig{Self: x.id, Voters: func() []peer.ID { return x.region.vote }, Read: x.read, Ask: x.ask,
+	x.seals = NewSeals(SealsConfig{
+		Self: x.id, Voters: func() []peer.ID { return x.region.vote }, Read: x.read, Ask: x.ask,
 		OnAgreed: func(int64) {}, Logger: slog.New(slog.DiscardHandler), OnDiverged: func(d *Divergence) {
 			x.mu.Lock()
 			defer x.mu.Unlock()
 			x.stopped, x.down = d, true
-		}})
+		},
+	})
 }
 
 func (r *replicas) close() {
@@ -403,12 +405,14 @@ func TestSealsFindADivergedStateMachine(t *testing.T) {
 			if i == 2 {
 				session = "another"
 			}
-			agent := testfed.New(1, 3, testfed.Open).Agent("agent-1", startMillis)
+			agent := fsmtest.New(1, 3, fsmtest.Open).Agent("agent-1", startMillis)
 			m.submit(t, agent.Sign(fsm.ActionSessionOpen, map[string]any{"region": "a", "session": session}, ""))
 			m.apply(t, fsm.EncodeSeal())
 			asker := serveStatus(t, n, StatusConfig{Read: m.read})
-			s := NewSeals(SealsConfig{Self: n.ID(), Voters: net.VoterIDs, Read: m.read, Ask: asker.Seals, OnDiverged: func(d *Divergence) { diverged <- d },
-				OnAgreed: func(int64) {}, Logger: slog.New(slog.DiscardHandler)})
+			s := NewSeals(SealsConfig{
+				Self: n.ID(), Voters: net.VoterIDs, Read: m.read, Ask: asker.Seals, OnDiverged: func(d *Divergence) { diverged <- d },
+				OnAgreed: func(int64) {}, Logger: slog.New(slog.DiscardHandler),
+			})
 			t.Cleanup(func() { s.Close() })
 			seals = append(seals, s)
 		}

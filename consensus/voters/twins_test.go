@@ -16,10 +16,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // watcher is a process that looks for twins.
@@ -29,7 +29,7 @@ type watcher struct {
 }
 
 // startWatcher starts a process with a key, which takes only the given nodes for voters.
-func startWatcher(t *testing.T, fed *testfed.Federation, key *pci.PrivateKey, recoveries int64, voters ...*pci.PrivateKey) *watcher {
+func startWatcher(t *testing.T, fed *fsmtest.Federation, key *pci.PrivateKey, recoveries int64, voters ...*pci.PrivateKey) *watcher {
 	t.Helper()
 	h, err := p2p.NewHost(p2p.Config{Key: key, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
@@ -45,8 +45,10 @@ func startWatcher(t *testing.T, fed *testfed.Federation, key *pci.PrivateKey, re
 		t.Fatal(err)
 	}
 	w := &watcher{}
-	w.Twins = &Twins{Host: h, Access: access, Started: time.Now(), Recoveries: func() int64 { return recoveries }, Led: func() bool { return true },
-		Stop: func(err error) { w.stopped.Store(&err) }, Logger: log}
+	w.Twins = &Twins{
+		Host: h, Access: access, Started: time.Now(), Recoveries: func() int64 { return recoveries }, Led: func() bool { return true },
+		Stop: func(err error) { w.stopped.Store(&err) }, Logger: log,
+	}
 	srv := p2p.Serve(h, access, p2p.ProtocolStatus, p2p.Limits{}, func(_ context.Context, from peer.ID, request *statusRequest) (*NodeStatus, error) {
 		return &NodeStatus{Process: w.answer(from, request)}, nil
 	})
@@ -65,7 +67,7 @@ func (w *watcher) dial(t *testing.T, to *watcher) {
 func (w *watcher) address() string { return w.Host.Addrs()[0].String() }
 
 func TestOnlyAVoterStopsATwin(t *testing.T) {
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	keys := fed.Nodes["a"]
 	member, voter := startWatcher(t, fed, keys[0], 0, keys[1:]...), startWatcher(t, fed, keys[1], 0, keys[1:]...)
 	original, clone := startWatcher(t, fed, keys[2], 0, keys[1:]...), startWatcher(t, fed, keys[2], 0, keys[1:]...)
@@ -86,13 +88,13 @@ func TestOnlyAVoterStopsATwin(t *testing.T) {
 }
 
 func TestTwoGenerationsNameEachOther(t *testing.T) {
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	keys := fed.Nodes["a"]
 	restored := fed.Next(func(d *federation.Document) {
-		d.Regions[0].Generation, d.Regions[0].LogKey = d.Version, testfed.Key("drill").Public()
+		d.Regions[0].Generation, d.Regions[0].LogKey = d.Version, fsmtest.Key("drill").Public()
 	})
 	for name, c := range map[string]struct {
-		drill          *testfed.Federation
+		drill          *fsmtest.Federation
 		liveRecoveries int64
 	}{"not readmitted yet": {fed, 0}, "both were restored": {restored, 1}} {
 		live, drill := startWatcher(t, fed, keys[0], c.liveRecoveries, keys[0]), startWatcher(t, c.drill, keys[1], 1, keys[1])
@@ -108,7 +110,7 @@ func TestTwoGenerationsNameEachOther(t *testing.T) {
 
 // A restored node leads and connects within milliseconds of its start, before it knows that it votes.
 func TestARestoredNodeLooksAgainUntilItKnowsItsRole(t *testing.T) {
-	w := startWatcher(t, testfed.New(1, 1), testfed.Key("restored"), 1)
+	w := startWatcher(t, fsmtest.New(1, 1), fsmtest.Key("restored"), 1)
 	w.task.Stop()
 	if next := w.check(t.Context()); next != twinsRetry {
 		t.Errorf("it looks again after %v, want %v", next, twinsRetry)

@@ -9,8 +9,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -34,7 +34,7 @@ func (r *versionRaft) RaiseVersion(version int64, _ string) error {
 
 func TestWhenTheNextVersionIsActivated(t *testing.T) {
 	const now, next = fsm.NewestStateVersion, fsm.NewestStateVersion + 1
-	a := testregion.New(t, testfed.New(4, 3), "a")
+	a := testregion.New(t, fsmtest.New(4, 3), "a")
 	voters := a.Document().Regions[0].Voters
 	quorum := map[string]int64{"b": next, "c": next}
 	for name, c := range map[string]struct {
@@ -51,8 +51,10 @@ func TestWhenTheNextVersionIsActivated(t *testing.T) {
 		"a voter knows a newer one":    {other: next + 1, newer: next + 1},
 	} {
 		r := &versionRaft{self: p2p.PeerID(voters[0].NodeKey), other: p2p.PeerID(voters[1].NodeKey), leads: c.leads}
-		v := &Versions{Self: r.self, Region: "a", Known: next, State: a.Machine, Raft: func() VersionRaft { return r }, Document: a.Document,
-			Regions: func() map[string]int64 { return c.regions }, Name: func(peer.ID) string { return "a-2" }, Logger: slog.New(slog.DiscardHandler)}
+		v := &Versions{
+			Self: r.self, Region: "a", Known: next, State: a.Machine, Raft: func() VersionRaft { return r }, Document: a.Document,
+			Regions: func() map[string]int64 { return c.regions }, Name: func(peer.ID) string { return "a-2" }, Logger: slog.New(slog.DiscardHandler),
+		}
 		v.Observe(r.other, &NodeStatus{StateVersion: c.other})
 		v.Poll()
 		if s, err := v.Status(); err != nil || r.raised != c.raised || s.Newer != c.newer || !slices.Equal(s.WaitsFor, c.waitsFor) {

@@ -18,8 +18,8 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // raftCluster is a simplified Raft configuration. A change needs a majority of the new configuration. Without it, the change
@@ -61,7 +61,7 @@ func newRaftCluster(names ...string) *raftCluster {
 func allNames() []string { return []string{"A", "B", "C", "D", "E", "F", "G"} }
 
 func voterNamed(name string) fsm.Voter {
-	return fsm.Voter{Name: name, NodeKey: testfed.Key("voters-" + name).Public(), Addresses: []string{"/ip4/192.0.2.1/tcp/4001"}}
+	return fsm.Voter{Name: name, NodeKey: fsmtest.Key("voters-" + name).Public(), Addresses: []string{"/ip4/192.0.2.1/tcp/4001"}}
 }
 
 func (c *raftCluster) id(name string) raft.ServerID { return c.ids[name] }

@@ -8,16 +8,16 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // decided returns how the regions of a federation chose its next document, signed by some of them.
-func decided(fed, next *testfed.Federation, regions ...string) fsm.Adoption {
+func decided(fed, next *fsmtest.Federation, regions ...string) fsm.Adoption {
 	v := federation.Vote{Version: next.Document.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
 	a := fsm.Adoption{Version: v.Version, Document: next.Document.Canonical(), Decision: &federation.Decision{Version: v.Version, Round: 1, Digest: v.Digest}}
 	for _, name := range regions {
-		a.Decision.Endorsements = append(a.Decision.Endorsements, federation.Endorsement{Region: name, Signature: testfed.Sign(fed.Cosign[name], fed.Document.VoteText(v))})
+		a.Decision.Endorsements = append(a.Decision.Endorsements, federation.Endorsement{Region: name, Signature: fsmtest.Sign(fed.Cosign[name], fed.Document.VoteText(v))})
 	}
 	return a
 }
@@ -25,13 +25,13 @@ func decided(fed, next *testfed.Federation, regions ...string) fsm.Adoption {
 // TestBundleUnderALaterDocument checks that a verifier with an earlier document can verify a bundle, because the bundle proves
 // how the document changed.
 func TestBundleUnderALaterDocument(t *testing.T) {
-	first := testfed.New(4, 1, testfed.Open)
-	second := first.Next(testfed.Stricter)
+	first := fsmtest.New(4, 1, fsmtest.Open)
+	second := first.Next(fsmtest.Stricter)
 	third := second.Next(func(d *federation.Document) { d.Regions = d.Regions[:3] })
 	r := testregion.New(t, third, "a")
 	r.Session("alice", "s1")
 	b := r.Bundle(r.Seal(), 1, "")
-	base := func(fed *testfed.Federation) fsm.Adoption {
+	base := func(fed *fsmtest.Federation) fsm.Adoption {
 		return fsm.Adoption{Version: fed.Document.Version, Document: fed.Document.Canonical()}
 	}
 	chosen := []fsm.Adoption{base(first), decided(first, second, "a", "b", "c"), decided(second, third, "a", "c", "d")}
@@ -72,8 +72,8 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 	}
 
 	// In a federation of one region, operators adopt the document.
-	one := testfed.New(1, 1, testfed.Open, testfed.TwoOperators)
-	next := one.Next(testfed.Stricter)
+	one := fsmtest.New(1, 1, fsmtest.Open, fsmtest.TwoOperators)
+	next := one.Next(fsmtest.Stricter)
 	r = testregion.New(t, next, "a")
 	r.Session("alice", "s1")
 	b = r.Bundle(r.Seal(), 1, "")
@@ -83,12 +83,12 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 	}{{"a-operator", "a-bob", true}, {"a-recovery", "", true}, {"a-operator", "", false}, {"a-operator", "mallory", false}, {"mallory", "a-bob", false}} {
 		data := next.Adopts()
 		if c.cosigner != "" {
-			if err := one.Document.Cosign("a", fsm.ActionFederationAdopt, data, &federation.Cosigners{}, testfed.Key(c.cosigner)); err != nil {
+			if err := one.Document.Cosign("a", fsm.ActionFederationAdopt, data, &federation.Cosigners{}, fsmtest.Key(c.cosigner)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		signer := one.Operator("a", testregion.Start)
-		signer.Key = testfed.Key(c.sender)
+		signer.Key = fsmtest.Key(c.sender)
 		b.Documents = []fsm.Adoption{{Version: 1, Document: one.Document.Canonical()}, {Version: 2, Document: next.Document.Canonical(), Proof: signer.Sign(fsm.ActionFederationAdopt, data, "")}}
 		text, err := b.Marshal()
 		if err != nil {
@@ -102,8 +102,8 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 
 // TestChangedBundle changes single bits everywhere in a bundle. A verifier must notice each change, whichever document it has.
 func TestChangedBundle(t *testing.T) {
-	first := testfed.New(4, 1, testfed.Open)
-	second := first.Next(testfed.Stricter)
+	first := fsmtest.New(4, 1, fsmtest.Open)
+	second := first.Next(fsmtest.Stricter)
 	r := testregion.New(t, second, "a")
 	_, active := r.Session("alice", "s1")
 	b := r.Bundle(r.Seal(), active.Index, "s1")

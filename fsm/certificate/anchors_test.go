@@ -8,8 +8,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -17,12 +17,12 @@ import (
 
 // newTree returns a bundle through federations with these numbers of regions, from the leaf up, and the root's document.
 func newTree(t testing.TB, leaf int, parents ...int) (*certificate.Bundle, *federation.Document) {
-	child := testfed.NewChild("c0", leaf)
+	child := fsmtest.NewChild("c0", leaf)
 	r := testregion.New(t, child.Federation, "a")
 	_, active := r.Session("alice", "s1")
 	b := r.Bundle(r.Seal(), active.Index, "")
 	for i, regions := range parents {
-		parent := testfed.NewChild(fmt.Sprint("c", i+1), regions)
+		parent := fsmtest.NewChild(fmt.Sprint("c", i+1), regions)
 		b, child = testregion.Anchor(t, parent.Federation, child, b), parent
 	}
 	return b, child.Document

@@ -12,9 +12,9 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -28,7 +28,7 @@ type kept struct {
 
 func newKept(t testing.TB) *kept {
 	t.Helper()
-	r := testregion.New(t, testfed.New(4, 1), "a")
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	_, last := r.Session("alice", "s1")
 	r.Session("bob", "s2")
 	seal := r.Seal()
@@ -63,8 +63,10 @@ func TestBundle(t *testing.T) {
 	if v.Checkpoint.Size != k.seal.Size || len(v.Cosigners) != 2 || v.Entry.Index != k.last.Index || v.Session.Tips[0].Hash.String() != k.last.Head {
 		t.Errorf("verdict %+v", v)
 	}
-	for i, want := range []string{"strictly parsed", "the same: version 1", "signed by a, cosigned by b, c: 7 entries", "is entry 3 of 7", "session.transition by alice: accepted, session s1 is active",
-		"is signed by key", "session s1, opened by alice, had the tips " + k.last.Head + " (active)"} {
+	for i, want := range []string{
+		"strictly parsed", "the same: version 1", "signed by a, cosigned by b, c: 7 entries", "is entry 3 of 7", "session.transition by alice: accepted, session s1 is active",
+		"is signed by key", "session s1, opened by alice, had the tips " + k.last.Head + " (active)",
+	} {
 		if !strings.Contains(v.Steps[i].Result, want) {
 			t.Errorf("step %s says %q, want %q", v.Steps[i].Name, v.Steps[i].Result, want)
 		}
@@ -95,10 +97,10 @@ func TestBundleForms(t *testing.T) {
 }
 
 func TestBundleOfRefusalAndEnd(t *testing.T) {
-	r := testregion.New(t, testfed.New(4, 1), "a")
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	a, active := r.Session("alice", "s1")
-	r.Submit(a.Sign("session.transition", testfed.Transition("s1", "committed"), active.Head))
-	r.Accept(a.Sign("session.transition", testfed.Transition("s1", "terminated"), active.Head))
+	r.Submit(a.Sign("session.transition", fsmtest.Transition("s1", "committed"), active.Head))
+	r.Accept(a.Sign("session.transition", fsmtest.Transition("s1", "terminated"), active.Head))
 	seal := r.Seal()
 	v := certificate.VerifyBundle(must[[]byte](t)(r.Bundle(seal, active.Index+1, "").Marshal()), r.Document())
 	if !v.Valid() || !strings.Contains(v.Steps[4].Result, "refused, REJECT_INVARIANT_FAILED (step-not-allowed)") {
@@ -286,12 +288,12 @@ func TestParseBundleRefuses(t *testing.T) {
 
 // TestLargestBundle checks that the longest envelope, a session record and a certificate of 149 regions fit into one bundle.
 func TestLargestBundle(t *testing.T) {
-	r := testregion.New(t, testfed.New(149, 1), "r007")
+	r := testregion.New(t, fsmtest.New(149, 1), "r007")
 	a, active := r.Session("alice", "s1")
 	for n := pci.EnvelopeBytesMax; ; n -= 8 {
 		env := func() (e *pci.Envelope) {
 			defer func() { _ = recover() }() // the signer panics if the envelope is too long
-			return a.Sign("session.transition", testfed.Transition("s1", "computing", "input", strings.Repeat("x", n)), active.Head)
+			return a.Sign("session.transition", fsmtest.Transition("s1", "computing", "input", strings.Repeat("x", n)), active.Head)
 		}()
 		if env != nil {
 			active = r.Accept(env)

@@ -16,14 +16,14 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // foreignLine returns a cosignature line that an independent implementation makes.
 func foreignLine(v *torchwood.CosignatureVerifier, key *pci.PrivateKey, body []byte, at uint64) []byte {
-	sig := testfed.Sign(key, append(fmt.Appendf(nil, "cosignature/v1\ntime %d\n", at), body...))
+	sig := fsmtest.Sign(key, append(fmt.Appendf(nil, "cosignature/v1\ntime %d\n", at), body...))
 	raw := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, v.KeyHash()), at)
 	return fmt.Appendf(nil, "— %s %s\n", v.Name(), base64.StdEncoding.EncodeToString(append(raw, sig[:]...)))
 }
@@ -36,7 +36,7 @@ func decodeLine(t testing.TB, line []byte) []byte {
 func TestCertificate(t *testing.T) {
 	for _, n := range []int{1, 2, 3, 4, 5, 6, 7, 26, federation.RegionsMax} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			fed := testfed.New(n, 1)
+			fed := fsmtest.New(n, 1)
 			origin := fed.Document.Regions[n/2].Name
 			c := statement(fed, origin, 7)
 			cert := testregion.Certify(t, fed, c)
@@ -62,7 +62,7 @@ func TestCertificate(t *testing.T) {
 
 // TestTooManyRegions checks that a document with too many regions for a note gives an error and not a panic.
 func TestTooManyRegions(t *testing.T) {
-	fed := testfed.New(federation.RegionsMax, 1)
+	fed := fsmtest.New(federation.RegionsMax, 1)
 	doc := *fed.Document
 	doc.Regions = append(slices.Clone(doc.Regions), federation.Region{Name: "s", LogKey: federation.Key{1}, CosignKey: federation.Key{2}})
 	if _, err := certificate.Policy(&doc, "r000"); !errors.Is(err, certificate.ErrCertificate) {
@@ -74,7 +74,7 @@ func TestTooManyRegions(t *testing.T) {
 }
 
 func TestAssembleLeavesOut(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	lines := testregion.Cosign(t, fed, c)
 	lines["b"] = cosign(t, fed, statement(fed, "a", 8), "b")
@@ -104,14 +104,14 @@ func TestAssembleLeavesOut(t *testing.T) {
 }
 
 func TestCertificateRefused(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	good := testregion.Certify(t, fed, c)
 	head := sign(t, fed, c)
 	line := func(region string) []byte { return cosign(t, fed, c, region) }
 	note := func(parts ...[]byte) []byte { return bytes.Join(parts, nil) }
 	own := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier("test/a", fed.Cosign["a"].Public()))
-	stranger := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier("witness.example/w", testfed.Key("w").Public()))
+	stranger := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier("witness.example/w", fsmtest.Key("w").Public()))
 	asLog := func(region string) []byte { // a signature line of another region's log key
 		s := statement(fed, region, 7)
 		return must[[]byte](t)(checkpoint.Sign(s, fed.LogKeys[region]))[len(s.Body())+1:]
@@ -128,8 +128,8 @@ func TestCertificateRefused(t *testing.T) {
 		"the origin not first":                        note(c.Body(), []byte("\n"), line("b"), head[len(c.Body())+1:], line("c")),
 		"without the origin":                          note(c.Body(), []byte("\n"), line("b"), line("c"), line("d")),
 		"the origin's own cosign":                     note(head, foreignLine(own, fed.Cosign["a"], c.Body(), nowSeconds), line("b")),
-		"an outside witness's":                        note(head, line("b"), foreignLine(stranger, testfed.Key("w"), c.Body(), nowSeconds)),
-		"an outside witness's more":                   note(good, foreignLine(stranger, testfed.Key("w"), c.Body(), nowSeconds)),
+		"an outside witness's":                        note(head, line("b"), foreignLine(stranger, fsmtest.Key("w"), c.Body(), nowSeconds)),
+		"an outside witness's more":                   note(good, foreignLine(stranger, fsmtest.Key("w"), c.Body(), nowSeconds)),
 		"one of another body":                         note(head, line("b"), cosign(t, fed, statement(fed, "a", 8), "c")),
 		"one of a log key":                            note(head, line("b"), asLog("c")),
 		"another origin's log key":                    note(must[[]byte](t)(checkpoint.Sign(c, fed.LogKeys["b"])), line("b"), line("c")),
@@ -167,22 +167,22 @@ func TestCertificateTwin(t *testing.T) {
 	held, refused := 0, 0
 	rapid.Check(t, func(rt *rapid.T) {
 		n := rapid.IntRange(1, 7).Draw(rt, "regions")
-		fed := testfed.New(n, 1)
+		fed := fsmtest.New(n, 1)
 		origin := fed.Document.Regions[rapid.IntRange(0, n-1).Draw(rt, "origin")].Name
 		c := statement(fed, origin, 7)
 		text := sign(t, fed, c)
 		good, tainted, last := 0, false, ""
 		var regions []string
 		if rapid.Bool().Draw(rt, "quorum") { // exactly as many others as a valid certificate needs
-			regions = slices.DeleteFunc(testfed.RegionNames(n), func(name string) bool { return name == origin })[:federation.Quorum(n)-1]
+			regions = slices.DeleteFunc(fsmtest.RegionNames(n), func(name string) bool { return name == origin })[:federation.Quorum(n)-1]
 		} else {
-			regions = rapid.SliceOfN(rapid.SampledFrom(testfed.RegionNames(n)), 0, n+1).Draw(rt, "regions that sign")
+			regions = rapid.SliceOfN(rapid.SampledFrom(fsmtest.RegionNames(n)), 0, n+1).Draw(rt, "regions that sign")
 		}
 		for _, region := range regions {
 			key, body, v := fed.Cosign[region], c.Body(), must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier("test/"+region, fed.Cosign[region].Public()))
 			switch rapid.IntRange(0, kinds-1).Draw(rt, "kind") {
 			case 0:
-				key, tainted = testfed.Key("nobody"), true
+				key, tainted = fsmtest.Key("nobody"), true
 			case 1:
 				body, tainted = statement(fed, origin, 8).Body(), true
 			}
@@ -207,7 +207,7 @@ func TestCertificateTwin(t *testing.T) {
 }
 
 func FuzzVerify(f *testing.F) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	good := testregion.Certify(f, fed, statement(fed, "a", 7))
 	f.Add(good)
 	f.Add(append(bytes.Clone(good), cosign(f, fed, statement(fed, "a", 7), "d")...))

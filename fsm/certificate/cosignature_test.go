@@ -12,11 +12,11 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 func TestCosignature(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	line := cosign(t, fed, c, "b")
 	at, err := certificate.CheckCosignature(c.Body(), line, fed.Document, "b")
@@ -33,7 +33,7 @@ func TestCosignature(t *testing.T) {
 }
 
 func TestCosignRefused(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	for name, tt := range map[string]struct {
 		body   []byte
@@ -61,10 +61,10 @@ func TestCosignRefused(t *testing.T) {
 }
 
 func TestCosignatureRefused(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c, other := statement(fed, "a", 7), statement(fed, "a", 8)
 	line := cosign(t, fed, c, "b")
-	foreign := testfed.New(4, 1, func(d *federation.Document) { d.Name = "other" })
+	foreign := fsmtest.New(4, 1, func(d *federation.Document) { d.Name = "other" })
 	// Sign with b's cosign key and name, but with the signature type of a log key (0x01).
 	asLog := statement(fed, "b", 7)
 	logLine := must[[]byte](t)(checkpoint.Sign(asLog, fed.Cosign["b"]))
@@ -108,7 +108,7 @@ func TestCosignatureRefused(t *testing.T) {
 
 // TestCosignatureOfNoTime checks that an invalid time in a signed line is refused.
 func TestCosignatureOfNoTime(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	v := must[*torchwood.CosignatureVerifier](t)(certificate.CosignVerifier("test/b", fed.Cosign["b"].Public()))
 	for _, at := range []uint64{0, 1<<40 + 1, math.MaxUint64} {
@@ -123,7 +123,7 @@ func TestCosignatureOfNoTime(t *testing.T) {
 }
 
 func FuzzCosignature(f *testing.F) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	line := cosign(f, fed, c, "b")
 	f.Add(c.Body(), line)

@@ -12,8 +12,8 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // spy records the last message that a key has signed.
@@ -30,7 +30,7 @@ func (s *spy) Sign(message []byte) ([64]byte, error) {
 // TestCosignKeySignsDistinctMessages: the key signs envelopes for a parent, besides its statements for other regions. Each message is
 // a digest of 32 bytes or a longer text, and the texts, and the inputs of the digests, begin differently.
 func TestCosignKeySignsDistinctMessages(t *testing.T) {
-	c := testfed.NewChild("leaf", 4)
+	c := fsmtest.NewChild("leaf", 4)
 	key := &spy{Signer: c.Cosign["b"]}
 	data := must[pci.Value](t)(pci.FromGo(fsm.AnchorData("a", "leaf", nil, nil)))
 	env := must[*pci.Envelope](t)(pci.Sign(pci.Draft{AgentType: pci.AgentSAT, AgentID: fsm.ChildAgent("leaf", "b"), Action: fsm.ActionChildAnchor, Data: data}, key))
@@ -49,8 +49,10 @@ func TestCosignKeySignsDistinctMessages(t *testing.T) {
 	body := (&checkpoint.Checkpoint{Origin: "leaf/a", Size: 1, Document: 1}).Body()
 	must[[]byte](t)(certificate.Cosign(body, "b", key, 1))
 	shortest := &federation.Document{Name: "x", Version: 1}
-	for prefix, text := range map[string][]byte{"cosignature/v1\n": key.message, "bizra-document-vote/v1\n": shortest.VoteText(federation.Vote{}),
-		"bizra-lock-report/v1\n": shortest.ReportText([32]byte{})} {
+	for prefix, text := range map[string][]byte{
+		"cosignature/v1\n": key.message, "bizra-document-vote/v1\n": shortest.VoteText(federation.Vote{}),
+		"bizra-lock-report/v1\n": shortest.ReportText([32]byte{}),
+	} {
 		if len(text) <= 32 || !bytes.HasPrefix(text, []byte(prefix)) {
 			t.Errorf("the key signs %q, want more than 32 bytes that begin with %q", text, prefix)
 		}

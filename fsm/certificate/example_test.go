@@ -11,8 +11,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -30,7 +30,7 @@ func wrapped(b []byte) string {
 
 // TestWorkedExample recomputes every line of the second worked example in docs/reference/protocol.md. It fails if a format changes.
 func TestWorkedExample(t *testing.T) {
-	r := testregion.New(t, testfed.New(4, 1), "a")
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	_, last := r.Session("alice", "s1")
 	seal := r.Seal()
 	c := seal.Checkpoint()
@@ -38,8 +38,10 @@ func TestWorkedExample(t *testing.T) {
 	contradicting := *c
 	contradicting.State = [32]byte{}
 	evidence := checkpoint.Contradiction(sign(t, r.Fed, c), sign(t, r.Fed, &contradicting))
-	refused := certificate.SignedRefusal{Region: "b", Origin: c.Origin, Document: c.Document, Size: c.Size, BodyDigest: certificate.BodyDigest(c.Body()),
-		Code: certificate.RefusedDiverged, Detail: "entry 3 gives another outcome"}
+	refused := certificate.SignedRefusal{
+		Region: "b", Origin: c.Origin, Document: c.Document, Size: c.Size, BodyDigest: certificate.BodyDigest(c.Body()),
+		Code: certificate.RefusedDiverged, Detail: "entry 3 gives another outcome",
+	}
 	logSeed, cosignSeed := r.Fed.LogKeys["a"].Seed(), r.Fed.Cosign["b"].Seed()
 	path := make([]string, 0, len(bundle.Entry.Path))
 	for _, h := range bundle.Entry.Path {

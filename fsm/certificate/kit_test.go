@@ -6,7 +6,7 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -14,9 +14,11 @@ import (
 const nowSeconds = testregion.CosignSeconds
 
 // statement returns a checkpoint of a region's ledger with size entries.
-func statement(fed *testfed.Federation, region string, size int64) *checkpoint.Checkpoint {
-	return &checkpoint.Checkpoint{Origin: checkpoint.Origin(fed.Document.Name, region), Size: size, Root: [32]byte{1}, State: [32]byte{2},
-		TimeMillis: testregion.Start, Document: fed.Document.Version, DocumentDigest: fed.Document.Digest()}
+func statement(fed *fsmtest.Federation, region string, size int64) *checkpoint.Checkpoint {
+	return &checkpoint.Checkpoint{
+		Origin: checkpoint.Origin(fed.Document.Name, region), Size: size, Root: [32]byte{1}, State: [32]byte{2},
+		TimeMillis: testregion.Start, Document: fed.Document.Version, DocumentDigest: fed.Document.Digest(),
+	}
 }
 
 func must[T any](t testing.TB) func(v T, err error) T {
@@ -29,12 +31,12 @@ func must[T any](t testing.TB) func(v T, err error) T {
 	}
 }
 
-func sign(t testing.TB, fed *testfed.Federation, c *checkpoint.Checkpoint) []byte {
+func sign(t testing.TB, fed *fsmtest.Federation, c *checkpoint.Checkpoint) []byte {
 	t.Helper()
 	return must[[]byte](t)(checkpoint.Sign(c, fed.LogKeys[c.Region()]))
 }
 
-func cosign(t testing.TB, fed *testfed.Federation, c *checkpoint.Checkpoint, region string) []byte {
+func cosign(t testing.TB, fed *fsmtest.Federation, c *checkpoint.Checkpoint, region string) []byte {
 	t.Helper()
 	return must[[]byte](t)(certificate.Cosign(c.Body(), region, fed.Cosign[region], nowSeconds))
 }

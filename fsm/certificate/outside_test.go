@@ -13,7 +13,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -26,7 +26,7 @@ func vkey(name string, kind byte, key federation.Key) string {
 
 // TestGoNoteOpensCertificate checks that Go's own note package can open a certificate with verifiers made from the document's keys.
 func TestGoNoteOpensCertificate(t *testing.T) {
-	fed := testfed.New(7, 1)
+	fed := fsmtest.New(7, 1)
 	c := statement(fed, "c", 7)
 	cert := testregion.Certify(t, fed, c)
 	var verifiers []note.Verifier
@@ -52,7 +52,7 @@ func TestGoNoteOpensCertificate(t *testing.T) {
 // TestTorchwoodPolicyAcceptsCertificate writes a policy file from the document, in the format that witnesses and monitors use.
 // The policy must accept a certificate, but not one with fewer signatures.
 func TestTorchwoodPolicyAcceptsCertificate(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	var text, names strings.Builder
 	for i := range fed.Document.Regions {

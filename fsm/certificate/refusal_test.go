@@ -7,17 +7,19 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
-func refusal(fed *testfed.Federation) *certificate.SignedRefusal {
+func refusal(fed *fsmtest.Federation) *certificate.SignedRefusal {
 	c := statement(fed, "a", 7)
-	return &certificate.SignedRefusal{Region: "b", Origin: c.Origin, Document: 1, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
-		Code: certificate.RefusedDiverged, Detail: "entry 3: recorded accepted, here it gives STATE_MISMATCH"}
+	return &certificate.SignedRefusal{
+		Region: "b", Origin: c.Origin, Document: 1, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
+		Code: certificate.RefusedDiverged, Detail: "entry 3: recorded accepted, here it gives STATE_MISMATCH",
+	}
 }
 
 func TestRefusal(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	data := must[[]byte](t)(refusal(fed).Sign(fed.Cosign["b"]))
 	got, err := certificate.OpenRefusal(data, fed.Document)
 	if err != nil || *got != *refusal(fed) {
@@ -51,7 +53,7 @@ func TestRefusal(t *testing.T) {
 }
 
 func TestRefusalLimits(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	long := strings.Repeat("n", 63)
 	for _, tt := range []struct {
 		name   string
@@ -85,7 +87,7 @@ func TestRefusalLimits(t *testing.T) {
 }
 
 func FuzzRefusal(f *testing.F) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	data := must[[]byte](f)(refusal(fed).Sign(fed.Cosign["b"]))
 	f.Add(data)
 	f.Add(data[:66])

@@ -11,14 +11,14 @@ import (
 	"golang.org/x/mod/sumdb/note"
 
 	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // outside returns an independent witness: torchwood's signer, which reads the clock.
 func outside(t testing.TB, name string) *torchwood.CosignatureSigner {
 	t.Helper()
-	seed := testfed.Key(name).Seed()
+	seed := fsmtest.Key(name).Seed()
 	return must[*torchwood.CosignatureSigner](t)(torchwood.NewCosignatureSigner(name, ed25519.NewKeyFromSeed(seed[:])))
 }
 
@@ -29,7 +29,7 @@ func witnessed(t testing.TB, body []byte, s note.Signer) []byte {
 }
 
 func TestWitnesses(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	cert := testregion.Certify(t, fed, c)
 	one, two := outside(t, "witness.example/one"), outside(t, "witness.example/two")
@@ -58,7 +58,7 @@ func TestWitnesses(t *testing.T) {
 }
 
 func TestWitnessRefused(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	cert := testregion.Certify(t, fed, c)
 	w, other := outside(t, "witness.example/one"), outside(t, "witness.example/two")
@@ -89,7 +89,7 @@ func TestWitnessRefused(t *testing.T) {
 // TestWitnessesHaveNoRoom checks that certificates of large federations have no room for witnesses, because a note has at most 100 lines.
 func TestWitnessesHaveNoRoom(t *testing.T) {
 	for regions, room := range map[int]int{4: 97, 147: 1, 149: 0} {
-		fed := testfed.New(regions, 1)
+		fed := fsmtest.New(regions, 1)
 		c := statement(fed, fed.Document.Regions[0].Name, 7)
 		cert := testregion.Certify(t, fed, c)
 		var lines [][]byte
@@ -107,7 +107,7 @@ func TestWitnessesHaveNoRoom(t *testing.T) {
 }
 
 func TestWithoutWitnessesRefuses(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := statement(fed, "a", 7)
 	cert := testregion.Certify(t, fed, c)
 	for name, served := range map[string][]byte{

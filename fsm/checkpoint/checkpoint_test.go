@@ -13,13 +13,15 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func example() *checkpoint.Checkpoint {
-	return &checkpoint.Checkpoint{Origin: "test/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: 1_772_452_800_000,
-		Document: 3, DocumentDigest: [32]byte{4}}
+	return &checkpoint.Checkpoint{
+		Origin: "test/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: 1_772_452_800_000,
+		Document: 3, DocumentDigest: [32]byte{4},
+	}
 }
 
 func TestBody(t *testing.T) {
@@ -38,9 +40,11 @@ func TestBodyRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		name := rapid.StringMatching(`[a-z0-9.-]{1,63}`)
 		hash := func() [32]byte { return [32]byte(rapid.SliceOfN(rapid.Byte(), 32, 32).Draw(t, "hash")) }
-		c := checkpoint.Checkpoint{Origin: name.Draw(t, "federation") + "/" + name.Draw(t, "region"),
-			Size: rapid.Int64Range(1, ledger.SizeMax).Draw(t, "size"), Root: hash(), State: hash(),
-			TimeMillis: rapid.Int64Range(0, 1<<53).Draw(t, "time"), Document: rapid.Int64Range(1, 1<<53).Draw(t, "document"), DocumentDigest: hash()}
+		c := checkpoint.Checkpoint{
+			Origin: name.Draw(t, "federation") + "/" + name.Draw(t, "region"),
+			Size:   rapid.Int64Range(1, ledger.SizeMax).Draw(t, "size"), Root: hash(), State: hash(),
+			TimeMillis: rapid.Int64Range(0, 1<<53).Draw(t, "time"), Document: rapid.Int64Range(1, 1<<53).Draw(t, "document"), DocumentDigest: hash(),
+		}
 		got, err := checkpoint.ParseBody(c.Body())
 		if err != nil || *got != c {
 			t.Fatalf("read %+v as %+v: %v", c, got, err)
@@ -82,7 +86,7 @@ func TestBodyLimits(t *testing.T) {
 		if _, err := checkpoint.ParseBody(c.Body()); (err == nil) != tt.ok || (err != nil && !errors.Is(err, checkpoint.ErrBody)) {
 			t.Errorf("%s: error %v", tt.name, err)
 		}
-		if _, err := checkpoint.Sign(c, testfed.Key("a-log")); (err == nil) != tt.ok {
+		if _, err := checkpoint.Sign(c, fsmtest.Key("a-log")); (err == nil) != tt.ok {
 			t.Errorf("%s: signed with error %v", tt.name, err)
 		}
 	}
@@ -124,7 +128,7 @@ func swapLines(text string, i, j int) string {
 }
 
 func TestNote(t *testing.T) {
-	key := testfed.Key("a-log")
+	key := fsmtest.Key("a-log")
 	signed, err := checkpoint.Sign(example(), key)
 	if err != nil {
 		t.Fatal(err)
@@ -152,7 +156,7 @@ func TestNoteLimit(t *testing.T) {
 	long := strings.Repeat("n", 63)
 	c := example()
 	c.Origin, c.Size, c.TimeMillis, c.Document = long+"/"+long, ledger.SizeMax, 1<<53, 1<<53
-	key := testfed.Key("a-log")
+	key := fsmtest.Key("a-log")
 	signed, err := checkpoint.Sign(c, key)
 	if err != nil || len(signed) > checkpoint.NoteBytesMax {
 		t.Fatalf("the longest note has %d bytes: %v", len(signed), err)
@@ -166,7 +170,7 @@ func TestNoteLimit(t *testing.T) {
 }
 
 func TestNoteRefused(t *testing.T) {
-	key, other := testfed.Key("a-log"), testfed.Key("b-log")
+	key, other := fsmtest.Key("a-log"), fsmtest.Key("b-log")
 	signed, err := checkpoint.Sign(example(), key)
 	if err != nil {
 		t.Fatal(err)
@@ -220,13 +224,13 @@ func TestNoteRefused(t *testing.T) {
 
 // TestNoteOfOtherText checks that a note is not accepted as a checkpoint only because the log key has signed it.
 func TestNoteOfOtherText(t *testing.T) {
-	key := testfed.Key("a-log")
+	key := fsmtest.Key("a-log")
 	v, err := checkpoint.Verifier("test/a", key.Public())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, text := range []string{"hello\n", string(example().Body()) + "more\n"} {
-		sig := testfed.Sign(key, []byte(text))
+		sig := fsmtest.Sign(key, []byte(text))
 		h := v.KeyHash()
 		line := base64.StdEncoding.EncodeToString(append([]byte{byte(h >> 24), byte(h >> 16), byte(h >> 8), byte(h)}, sig[:]...))
 		if _, err := checkpoint.Open(fmt.Appendf(nil, "%s\n— test/a %s\n", text, line), "test/a", key.Public()); !errors.Is(err, checkpoint.ErrBody) {
@@ -247,7 +251,7 @@ func FuzzParseBody(f *testing.F) {
 }
 
 func FuzzOpen(f *testing.F) {
-	key := testfed.Key("a-log")
+	key := fsmtest.Key("a-log")
 	signed, err := checkpoint.Sign(example(), key)
 	if err != nil {
 		f.Fatal(err)

@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // signedAt returns the checkpoint note of a ledger at a size.
@@ -27,7 +27,7 @@ func signedAt(t testing.TB, v ledger.View, size int64) []byte {
 
 func signed(t testing.TB, c *checkpoint.Checkpoint) []byte {
 	t.Helper()
-	b, err := checkpoint.Sign(c, testfed.Key("a-log"))
+	b, err := checkpoint.Sign(c, fsmtest.Key("a-log"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func rewritten(t testing.TB, first, second ledger.View, m, n int64) *checkpoint.
 	return &checkpoint.Evidence{First: signedAt(t, first, m), Second: signedAt(t, second, n), Root: root, Proof: proof}
 }
 
-func check(e *checkpoint.Evidence) error { return e.Check("test/a", testfed.Key("a-log").Public()) }
+func check(e *checkpoint.Evidence) error { return e.Check("test/a", fsmtest.Key("a-log").Public()) }
 
 // TestEvidenceHolds checks that evidence is valid exactly if the first ledger is not a prefix of the second one, for all sizes.
 func TestEvidenceHolds(t *testing.T) {
@@ -57,7 +57,7 @@ func TestEvidenceHolds(t *testing.T) {
 		n := rapid.Int64Range(2, 40).Draw(rt, "n")
 		m := rapid.Int64Range(1, n-1).Draw(rt, "m")
 		from := rapid.Int64Range(0, n-1).Draw(rt, "from")
-		honest, other := testfed.Fork(n, n, ""), testfed.Fork(n, from, "'")
+		honest, other := fsmtest.Fork(n, n, ""), fsmtest.Fork(n, from, "'")
 		e := rewritten(t, honest, other, m, n)
 		err := check(e)
 		if lie := from < m; (err == nil) != lie {
@@ -101,10 +101,10 @@ func TestContradiction(t *testing.T) {
 		if r := checkpoint.Contradiction(other, base); !bytes.Equal(r.First, e.First) {
 			t.Errorf("%s: the order in which the notes came shows", name)
 		}
-		if err := e.Check("test/a", testfed.Key("b-log").Public()); !errors.Is(err, checkpoint.ErrEvidence) {
+		if err := e.Check("test/a", fsmtest.Key("b-log").Public()); !errors.Is(err, checkpoint.ErrEvidence) {
 			t.Errorf("%s: under another key: %v", name, err)
 		}
-		if err := e.Check("test/b", testfed.Key("a-log").Public()); !errors.Is(err, checkpoint.ErrEvidence) {
+		if err := e.Check("test/b", fsmtest.Key("a-log").Public()); !errors.Is(err, checkpoint.ErrEvidence) {
 			t.Errorf("%s: against another region: %v", name, err)
 		}
 	}
@@ -112,7 +112,7 @@ func TestContradiction(t *testing.T) {
 
 // TestNoEvidence checks that there is no valid evidence against an honest origin.
 func TestNoEvidence(t *testing.T) {
-	honest, other := testfed.Fork(20, 20, ""), testfed.Fork(20, 3, "'")
+	honest, other := fsmtest.Fork(20, 20, ""), fsmtest.Fork(20, 3, "'")
 	base := signed(t, example())
 	good := rewritten(t, honest, other, 7, 20)
 	if err := check(good); err != nil {
@@ -144,8 +144,10 @@ func TestNoEvidence(t *testing.T) {
 }
 
 func TestEvidenceLimits(t *testing.T) {
-	e := &checkpoint.Evidence{First: make([]byte, checkpoint.NoteBytesMax), Second: make([]byte, checkpoint.NoteBytesMax), Root: tlog.Hash{1},
-		Proof: make(tlog.TreeProof, checkpoint.ProofHashesMax)}
+	e := &checkpoint.Evidence{
+		First: make([]byte, checkpoint.NoteBytesMax), Second: make([]byte, checkpoint.NoteBytesMax), Root: tlog.Hash{1},
+		Proof: make(tlog.TreeProof, checkpoint.ProofHashesMax),
+	}
 	b, err := e.Marshal()
 	if err != nil || len(b) > checkpoint.EvidenceBytesMax {
 		t.Fatalf("the largest has %d bytes: %v", len(b), err)
@@ -157,10 +159,12 @@ func TestEvidenceLimits(t *testing.T) {
 	if b, err = e.Marshal(); err != nil {
 		t.Fatal(err)
 	}
-	for name, data := range map[string][]byte{"nothing": nil, "a hash more": b, "another version": {2, 0x80}, "bytes after it": append(b[:len(b):len(b)], 0),
+	for name, data := range map[string][]byte{
+		"nothing": nil, "a hash more": b, "another version": {2, 0x80}, "bytes after it": append(b[:len(b):len(b)], 0),
 		"beyond the limit": make([]byte, checkpoint.EvidenceBytesMax+1), "no array": {1, 0x01}, "null notes": {1, 0x84, 0xf6, 0xf6, 0x40, 0x80},
 		"a long form": {1, 0x98, 0x04, 0x40, 0x40, 0x40, 0x80}, "a short root": {1, 0x84, 0x40, 0x40, 0x41, 0x01, 0x80},
-		"a root of zeros": append(append([]byte{1, 0x84, 0x40, 0x40, 0x58, 0x20}, make([]byte, 32)...), 0x80), "a short hash": {1, 0x84, 0x40, 0x40, 0x40, 0x81, 0x41, 0x01}} {
+		"a root of zeros": append(append([]byte{1, 0x84, 0x40, 0x40, 0x58, 0x20}, make([]byte, 32)...), 0x80), "a short hash": {1, 0x84, 0x40, 0x40, 0x40, 0x81, 0x41, 0x01},
+	} {
 		if _, err := checkpoint.ParseEvidence(data); !errors.Is(err, checkpoint.ErrEvidence) {
 			t.Errorf("%s: error %v", name, err)
 		}
@@ -171,9 +175,11 @@ func TestEvidenceLimits(t *testing.T) {
 }
 
 func FuzzEvidence(f *testing.F) {
-	honest, other := testfed.Fork(20, 20, ""), testfed.Fork(20, 3, "'")
-	for _, e := range []*checkpoint.Evidence{rewritten(f, honest, other, 7, 20), checkpoint.Contradiction(signedAt(f, honest, 7), signedAt(f, other, 7)),
-		rewritten(f, honest, honest, 7, 20)} {
+	honest, other := fsmtest.Fork(20, 20, ""), fsmtest.Fork(20, 3, "'")
+	for _, e := range []*checkpoint.Evidence{
+		rewritten(f, honest, other, 7, 20), checkpoint.Contradiction(signedAt(f, honest, 7), signedAt(f, other, 7)),
+		rewritten(f, honest, honest, 7, 20),
+	} {
 		b, err := e.Marshal()
 		if err != nil {
 			f.Fatal(err)

@@ -8,12 +8,12 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // TestGoldenNotes pins which notes are valid. Package note and crypto/ed25519 can change with a release, but replicas must agree.
 func TestGoldenNotes(t *testing.T) {
-	key := testfed.Key("golden")
+	key := fsmtest.Key("golden")
 	c := &checkpoint.Checkpoint{Origin: "f/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: 3, Document: 4, DocumentDigest: [32]byte{5}}
 	signed, err := checkpoint.Sign(c, key)
 	if err != nil {

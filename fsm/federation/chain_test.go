@@ -5,11 +5,11 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 func TestSuccessor(t *testing.T) {
-	fed := testfed.New(2, 1)
+	fed := fsmtest.New(2, 1)
 	was := fed.Document
 	for _, c := range []struct {
 		name   string
@@ -17,8 +17,8 @@ func TestSuccessor(t *testing.T) {
 		says   string // "": it may follow
 	}{
 		{"nothing but the version", func(*federation.Document) {}, ""},
-		{"another constitution", testfed.Stricter, ""},
-		{"another operator", func(d *federation.Document) { d.Regions[1].Operators = []federation.Key{testfed.Key("x").Public()} }, ""},
+		{"another constitution", fsmtest.Stricter, ""},
+		{"another operator", func(d *federation.Document) { d.Regions[1].Operators = []federation.Key{fsmtest.Key("x").Public()} }, ""},
 		{"another address", func(d *federation.Document) { d.Regions[0].Voters[0].Addresses = []string{"/ip4/192.0.2.1/tcp/1"} }, ""},
 		{"another name", func(d *federation.Document) { d.Name = "other" }, `federation "other"`},
 		{"the same version", func(d *federation.Document) { d.Version = 1 }, "must be 2"},
@@ -36,26 +36,26 @@ func TestSuccessor(t *testing.T) {
 		}, "it needs new keys"},
 		{"another document before it", func(d *federation.Document) { d.Previous[0]++ }, "amend that one"},
 		{"new keys for a region", func(d *federation.Document) {
-			d.SetKeys(&d.Regions[1], testfed.Key("x").Public(), testfed.Key("y").Public())
+			d.SetKeys(&d.Regions[1], fsmtest.Key("x").Public(), fsmtest.Key("y").Public())
 		}, ""},
 		{"new keys for two regions", func(d *federation.Document) {
-			d.SetKeys(&d.Regions[0], testfed.Key("v").Public(), testfed.Key("w").Public())
-			d.SetKeys(&d.Regions[1], testfed.Key("x").Public(), testfed.Key("y").Public())
+			d.SetKeys(&d.Regions[0], fsmtest.Key("v").Public(), fsmtest.Key("w").Public())
+			d.SetKeys(&d.Regions[1], fsmtest.Key("x").Public(), fsmtest.Key("y").Public())
 		}, "one region"},
 		{"new keys and a region removed", func(d *federation.Document) {
-			d.SetKeys(&d.Regions[0], testfed.Key("v").Public(), testfed.Key("w").Public())
+			d.SetKeys(&d.Regions[0], fsmtest.Key("v").Public(), fsmtest.Key("w").Public())
 			d.Regions = d.Regions[:1]
 		}, "one region"},
 		{"new keys without the former one", func(d *federation.Document) {
-			d.SetKeys(&d.Regions[1], testfed.Key("x").Public(), testfed.Key("y").Public())
+			d.SetKeys(&d.Regions[1], fsmtest.Key("x").Public(), fsmtest.Key("y").Public())
 			d.Regions[1].FormerLogKeys = nil
 		}, "former_log_keys"},
 		{"a former key that it never had", func(d *federation.Document) {
-			d.Regions[1].FormerLogKeys = []federation.FormerKey{{Key: testfed.Key("x").Public(), Until: 1}}
+			d.Regions[1].FormerLogKeys = []federation.FormerKey{{Key: fsmtest.Key("x").Public(), Until: 1}}
 		}, "former_log_keys"},
-		{"another log key", func(d *federation.Document) { d.Regions[1].LogKey = testfed.Key("x").Public() }, "log_key"},
-		{"another cosign key", func(d *federation.Document) { d.Regions[1].CosignKey = testfed.Key("x").Public() }, "cosign_key"},
-		{"another voter's key", func(d *federation.Document) { d.Regions[1].Voters[0].NodeKey = testfed.Key("x").Public() }, "founding voters"},
+		{"another log key", func(d *federation.Document) { d.Regions[1].LogKey = fsmtest.Key("x").Public() }, "log_key"},
+		{"another cosign key", func(d *federation.Document) { d.Regions[1].CosignKey = fsmtest.Key("x").Public() }, "cosign_key"},
+		{"another voter's key", func(d *federation.Document) { d.Regions[1].Voters[0].NodeKey = fsmtest.Key("x").Public() }, "founding voters"},
 		{"another voter's name", func(d *federation.Document) { d.Regions[1].Voters[0].Name = "x" }, "founding voters"},
 	} {
 		err := was.CheckSuccessor(fed.Next(c.change).Document)
@@ -67,19 +67,21 @@ func TestSuccessor(t *testing.T) {
 
 // newcomer returns a region with one voter and its own keys.
 func newcomer(name string, generation int64) federation.Region {
-	key := func(role string) federation.Key { return testfed.Key("new-" + name + role).Public() }
-	return federation.Region{Name: name, Generation: generation, LogKey: key("log"), CosignKey: key("cosign"), Operators: []federation.Key{key("operator")},
-		Voters: []federation.Voter{{Name: name + "-new", NodeKey: key("node")}}}
+	key := func(role string) federation.Key { return fsmtest.Key("new-" + name + role).Public() }
+	return federation.Region{
+		Name: name, Generation: generation, LogKey: key("log"), CosignKey: key("cosign"), Operators: []federation.Key{key("operator")},
+		Voters: []federation.Voter{{Name: name + "-new", NodeKey: key("node")}},
+	}
 }
 
 func TestKin(t *testing.T) {
-	fed := testfed.New(2, 1)
+	fed := fsmtest.New(2, 1)
 	own := fed.Document
-	later := fed.Next(testfed.Stricter)
+	later := fed.Next(fsmtest.Stricter)
 	rekeyed := later.Next(func(d *federation.Document) {
-		d.SetKeys(&d.Regions[0], testfed.Key("x").Public(), testfed.Key("y").Public())
+		d.SetKeys(&d.Regions[0], fsmtest.Key("x").Public(), fsmtest.Key("y").Public())
 	})
-	third := rekeyed.Next(testfed.Stricter)
+	third := rekeyed.Next(fsmtest.Stricter)
 	for _, d := range []*federation.Document{own, later.Document, third.Document} {
 		if err := rekeyed.Document.CheckRelated(d, "a"); err != nil {
 			t.Errorf("a document with new keys, and version %d: %v", d.Version, err)
@@ -100,10 +102,10 @@ func TestKin(t *testing.T) {
 	}{
 		{"itself", own, "a", ""},
 		{"a later one", later.Document, "a", ""},
-		{"another of its version", testfed.New(2, 1, testfed.Open).Document, "a", "version 1 has digest"},
-		{"another federation's", testfed.New(2, 1, func(d *federation.Document) { d.Name = "other" }).Document, "a", `federation "other"`},
-		{"other keys of the region", fed.Next(func(d *federation.Document) { d.Regions[0].LogKey = testfed.Key("x").Public() }).Document, "a", "other keys"},
-		{"other keys of another region", fed.Next(func(d *federation.Document) { d.Regions[0].LogKey = testfed.Key("x").Public() }).Document, "b", ""},
+		{"another of its version", fsmtest.New(2, 1, fsmtest.Open).Document, "a", "version 1 has digest"},
+		{"another federation's", fsmtest.New(2, 1, func(d *federation.Document) { d.Name = "other" }).Document, "a", `federation "other"`},
+		{"other keys of the region", fed.Next(func(d *federation.Document) { d.Regions[0].LogKey = fsmtest.Key("x").Public() }).Document, "a", "other keys"},
+		{"other keys of another region", fed.Next(func(d *federation.Document) { d.Regions[0].LogKey = fsmtest.Key("x").Public() }).Document, "b", ""},
 		{"no such region", own, "z", `no region "z"`},
 	} {
 		err := own.CheckRelated(c.other, c.region)

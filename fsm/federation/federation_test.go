@@ -9,13 +9,13 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func TestDocumentRoundTrip(t *testing.T) {
-	d := testfed.New(4, 3).Document
+	d := fsmtest.New(4, 3).Document
 	again, err := federation.Parse(d.Canonical())
 	if err != nil || !bytes.Equal(again.Canonical(), d.Canonical()) || again.Digest() != d.Digest() {
 		t.Fatalf("read again as %+v: %v", again, err)
@@ -31,14 +31,14 @@ func TestDocumentRoundTrip(t *testing.T) {
 
 // TestMarketInADocument checks that only documents with a market use format 2.
 func TestMarketInADocument(t *testing.T) {
-	for format, d := range map[string]*federation.Document{`"format":1,`: testfed.New(2, 1).Document, `"format":2,`: testfed.New(2, 1, testfed.Market).Document} {
+	for format, d := range map[string]*federation.Document{`"format":1,`: fsmtest.New(2, 1).Document, `"format":2,`: fsmtest.New(2, 1, fsmtest.Market).Document} {
 		text := string(d.Canonical())
 		again, err := federation.Parse([]byte(text))
 		if err != nil || again.Digest() != d.Digest() || !strings.Contains(text, format) || strings.Contains(text, "market") != strings.Contains(format, "2") {
 			t.Errorf("%s read again as %+v: %v", text, again, err)
 		}
 	}
-	one, other := testfed.New(1, 1).Document, testfed.New(1, 1, testfed.Market).Document
+	one, other := fsmtest.New(1, 1).Document, fsmtest.New(1, 1, fsmtest.Market).Document
 	other.Regions[0].Market.UnitPrice[market.Storage] = 1
 	if err := other.Check(); err == nil || !strings.Contains(err.Error(), "resources.storage has a price_micro and no capacity") {
 		t.Errorf("a price without a capacity, which the canonical form would lose: %v", err)
@@ -78,11 +78,11 @@ func TestQuorum(t *testing.T) {
 
 func TestDocumentsThatAreRefused(t *testing.T) {
 	change := func(f func(d *federation.Document)) string {
-		d := testfed.New(2, 3).Document
+		d := fsmtest.New(2, 3).Document
 		f(d)
 		return string(d.Canonical())
 	}
-	good := string(testfed.New(2, 3).Document.Canonical())
+	good := string(fsmtest.New(2, 3).Document.Canonical())
 	after := func(text, mark, with string) string {
 		_, rest, found := strings.Cut(text, mark)
 		if !found {
@@ -122,18 +122,18 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 		{"ihsan above 1", change(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 1.5 }), "ihsan_min"},
 		{"nonce window too short", change(func(d *federation.Document) { d.Constitution.Thresholds.NonceWindowMillis = 240_000 }), "nonce_window_ms"},
 		{"format 2 without a market", strings.Replace(good, `"format":1`, `"format":2`, 1), "has format 1, not 2"},
-		{"market of format 1", strings.Replace(change(testfed.Market), `"format":2`, `"format":1`, 1), "has format 2, not 1"},
-		{"market without credits", change(func(d *federation.Document) { testfed.Market(d); d.Regions[1].Market.Supply = 0 }), `region "b": market: supply_micro is 0`},
-		{"market with more credits than a JSON number can hold", change(func(d *federation.Document) { testfed.Market(d); d.Regions[0].Market.Supply = 1<<53 + 1 }), "supply_micro"},
+		{"market of format 1", strings.Replace(change(fsmtest.Market), `"format":2`, `"format":1`, 1), "has format 2, not 1"},
+		{"market without credits", change(func(d *federation.Document) { fsmtest.Market(d); d.Regions[1].Market.Supply = 0 }), `region "b": market: supply_micro is 0`},
+		{"market with more credits than a JSON number can hold", change(func(d *federation.Document) { fsmtest.Market(d); d.Regions[0].Market.Supply = 1<<53 + 1 }), "supply_micro"},
 		{"market of nothing", change(func(d *federation.Document) { d.Regions[0].Market = &market.Rules{Supply: market.Credit} }), "resources is empty"},
-		{"capacity below 0", change(func(d *federation.Document) { testfed.Market(d); d.Regions[0].Market.Capacity[market.CPU] = -1 }), "Capacity of cpu is -1"},
-		{"capacity 0", strings.Replace(change(testfed.Market), `"capacity":64`, `"capacity":0`, 1), "gpu.capacity is 0: leave out a resource"},
+		{"capacity below 0", change(func(d *federation.Document) { fsmtest.Market(d); d.Regions[0].Market.Capacity[market.CPU] = -1 }), "Capacity of cpu is -1"},
+		{"capacity 0", strings.Replace(change(fsmtest.Market), `"capacity":64`, `"capacity":0`, 1), "gpu.capacity is 0: leave out a resource"},
 		{"price too high", change(func(d *federation.Document) {
-			testfed.Market(d)
+			fsmtest.Market(d)
 			d.Regions[0].Market.UnitPrice[market.GPU] = market.ValueMax + 1
 		}), "UnitPrice of gpu"},
-		{"unknown resource", strings.Replace(change(testfed.Market), `"gpu":{`, `"tpu":{`, 1), "tpu"},
-		{"resource without a price", strings.Replace(change(testfed.Market), `,"price_micro":2000000`, ``, 1), "price_micro"},
+		{"unknown resource", strings.Replace(change(fsmtest.Market), `"gpu":{`, `"tpu":{`, 1), "tpu"},
+		{"resource without a price", strings.Replace(change(fsmtest.Market), `,"price_micro":2000000`, ``, 1), "price_micro"},
 	} {
 		_, err := federation.Parse([]byte(c.text))
 		if err == nil || !strings.Contains(err.Error(), c.says) {
@@ -144,15 +144,15 @@ func TestDocumentsThatAreRefused(t *testing.T) {
 
 func TestDocumentLimits(t *testing.T) {
 	regions := func(n int) error {
-		d := testfed.New(1, 1).Document
+		d := fsmtest.New(1, 1).Document
 		one := d.Regions[0]
 		d.Regions = nil
 		for i := range n {
 			r := one
 			r.Name = fmt.Sprintf("r%03d", i)
-			r.LogKey, r.CosignKey = testfed.Key(r.Name+"l").Public(), testfed.Key(r.Name+"c").Public()
-			r.Operators = []federation.Key{testfed.Key(r.Name + "o").Public()}
-			r.Voters = []federation.Voter{{Name: r.Name + "-1", NodeKey: testfed.Key(r.Name + "v").Public()}}
+			r.LogKey, r.CosignKey = fsmtest.Key(r.Name+"l").Public(), fsmtest.Key(r.Name+"c").Public()
+			r.Operators = []federation.Key{fsmtest.Key(r.Name + "o").Public()}
+			r.Voters = []federation.Voter{{Name: r.Name + "-1", NodeKey: fsmtest.Key(r.Name + "v").Public()}}
 			d.Regions = append(d.Regions, r)
 		}
 		_, err := federation.Parse(d.Canonical())
@@ -167,10 +167,10 @@ func TestDocumentLimits(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add(testfed.New(1, 1).Document.Canonical())
-	f.Add(testfed.New(2, 3, testfed.Open).Document.Canonical())
-	f.Add(testfed.New(1, 1, testfed.DefaultRules).Document.Canonical())
-	f.Add(testfed.New(2, 1, testfed.Market).Document.Canonical())
+	f.Add(fsmtest.New(1, 1).Document.Canonical())
+	f.Add(fsmtest.New(2, 3, fsmtest.Open).Document.Canonical())
+	f.Add(fsmtest.New(1, 1, fsmtest.DefaultRules).Document.Canonical())
+	f.Add(fsmtest.New(2, 1, fsmtest.Market).Document.Canonical())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		d, err := federation.Parse(b)
 		if err != nil {

@@ -5,12 +5,12 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // TestTheFormOfAParsedDocumentIsItsOwn compares the cached form with a computed one, and checks that changed copies do not use it.
 func TestTheFormOfAParsedDocumentIsItsOwn(t *testing.T) {
-	made := testfed.New(4, 3).Document
+	made := fsmtest.New(4, 3).Document
 	text := made.Canonical()
 	d, err := federation.Parse(text)
 	if err != nil {

@@ -6,12 +6,12 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // TestRecoveryOfTheOnlyRegion: a recovered ledger may differ from the earlier one, so nothing that signed the earlier one may remain.
 func TestRecoveryOfTheOnlyRegion(t *testing.T) {
-	was := testfed.New(1, 3).Document
+	was := fsmtest.New(1, 3).Document
 	for want, change := range map[string]func(d *federation.Document, r *federation.Region){
 		"<nil>":                     func(*federation.Document, *federation.Region) {},
 		"no other region":           func(d *federation.Document, r *federation.Region) { d.Regions = append(d.Regions, *r) },
@@ -23,7 +23,7 @@ func TestRecoveryOfTheOnlyRegion(t *testing.T) {
 	} {
 		next, r := *was, was.Regions[0]
 		next.Version, next.Previous = was.Version+1, was.Digest()
-		r.Generation, r.LogKey, r.CosignKey = next.Version, testfed.Key("new log").Public(), testfed.Key("new cosign").Public()
+		r.Generation, r.LogKey, r.CosignKey = next.Version, fsmtest.Key("new log").Public(), fsmtest.Key("new cosign").Public()
 		next.Regions = []federation.Region{r}
 		change(&next, &next.Regions[0])
 		if err := was.CheckRecovery(&next); !strings.Contains(fmt.Sprint(err), want) {

@@ -8,11 +8,11 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 func TestRetiredKeys(t *testing.T) {
-	first := testfed.New(1, 3).Document
+	first := fsmtest.New(1, 3).Document
 	if bytes.Contains(first.Canonical(), []byte("retired")) {
 		t.Error("an empty list is in the canonical form")
 	}

@@ -11,11 +11,11 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
@@ -32,7 +32,7 @@ func TestWhoMayFetchAFullStore(t *testing.T) {
 		net := testnet.New(2, 1, 1)
 		defer net.Close()
 		voter, member := net.Nodes["a"][0], net.Nodes["a"][1]
-		stranger := &testnet.Node{Host: net.NewHost("a", testfed.Key("stranger")), Access: member.Access}
+		stranger := &testnet.Node{Host: net.NewHost("a", fsmtest.Key("stranger")), Access: member.Access}
 		defer stranger.Host.Close()
 		server := full.Serve(voter.Host, voter.Access)
 		defer server.Close()

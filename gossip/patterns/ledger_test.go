@@ -5,16 +5,16 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testnet"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 func TestRegistered(t *testing.T) {
-	a := testregion.New(t, testfed.New(2, 1, testfed.Open), "a")
+	a := testregion.New(t, fsmtest.New(2, 1, fsmtest.Open), "a")
 	alice, _ := a.Session("alice", "s1")
 	stranger := a.Fed.Agent("stranger", alice.NowMillis)
 	validate := Registered(a.Document, func(region string, fn func(*fsm.View) error) error {
@@ -24,7 +24,7 @@ func TestRegistered(t *testing.T) {
 		return fsm.WithView(a.Machine, fn)
 	})
 	for name, c := range map[string]struct {
-		agent  *testfed.Sender
+		agent  *fsmtest.Sender
 		region string
 		want   gossip.Result
 	}{
@@ -52,7 +52,7 @@ func (c *counting) Announce(gossip.Topic, []byte, time.Time) error {
 }
 
 func TestCommittedPatternsAreShared(t *testing.T) {
-	a := testregion.New(t, testfed.New(1, 1, testfed.Open), "a")
+	a := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
 	alice, opened := a.Session("alice", "s1")
 	p := pattern.Pattern{Region: "a", Name: "p", Statement: "it is so", Belief: 0.5, Potential: 0.5, Observations: 10}
 	env := alice.Sign(pattern.Action, p.Data(), "")

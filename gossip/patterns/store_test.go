@@ -14,10 +14,10 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
@@ -34,7 +34,7 @@ func accept(_ context.Context, _ *pci.Envelope, p *pattern.Pattern) gossip.Valid
 func store(t testing.TB, change func(*Config)) (*Store, *silent) {
 	t.Helper()
 	g := &silent{}
-	cfg := Config{Gossip: g, Validate: accept, Document: func() *federation.Document { return testfed.New(1, 1).Document }, Wall: func() time.Time { return time.UnixMilli(1000) }}
+	cfg := Config{Gossip: g, Validate: accept, Document: func() *federation.Document { return fsmtest.New(1, 1).Document }, Wall: func() time.Time { return time.UnixMilli(1000) }}
 	if change != nil {
 		change(&cfg)
 	}
@@ -43,12 +43,12 @@ func store(t testing.TB, change func(*Config)) (*Store, *silent) {
 }
 
 type signers struct {
-	fed *testfed.Federation
-	by  map[string]*testfed.Sender
+	fed *fsmtest.Federation
+	by  map[string]*fsmtest.Sender
 }
 
 func newSigners() *signers {
-	return &signers{testfed.New(1, 1), make(map[string]*testfed.Sender)}
+	return &signers{fsmtest.New(1, 1), make(map[string]*fsmtest.Sender)}
 }
 
 // elevate signs a pattern with a potential and a count of observations.
@@ -165,8 +165,14 @@ func TestListAndGet(t *testing.T) {
 		offset, limit int
 		want          string
 	}{
-		{Filter{}, 0, 3, "p9 p8 p7"}, {Filter{}, 8, 5, "p1 p0"}, {Filter{}, 10, 5, ""}, {Filter{}, 0, 0, ""}, {Filter{}, 0, -1, ""},
-		{Filter{Agent: "agent-1"}, 1, 2, "p7 p5"}, {Filter{Region: "b"}, 0, 9, ""}, {Filter{Region: "a", Name: "p4"}, 0, 9, "p4"},
+		{Filter{}, 0, 3, "p9 p8 p7"},
+		{Filter{}, 8, 5, "p1 p0"},
+		{Filter{}, 10, 5, ""},
+		{Filter{}, 0, 0, ""},
+		{Filter{}, 0, -1, ""},
+		{Filter{Agent: "agent-1"}, 1, 2, "p7 p5"},
+		{Filter{Region: "b"}, 0, 9, ""},
+		{Filter{Region: "a", Name: "p4"}, 0, 9, "p4"},
 	} {
 		var got []string
 		for _, item := range s.List(c.filter, c.offset, c.limit) {

@@ -8,29 +8,31 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // treeRig is a federation of the regions a and b. Each has a real state machine, and one store that gets all gossip.
 type treeRig struct {
 	t       *testing.T
-	fed     *testfed.Federation
+	fed     *fsmtest.Federation
 	regions map[string]*testregion.Region
 	stores  map[string]*Store
 	now     time.Time
 	sent    [][]byte
 
-	operators map[string]*testfed.Sender
+	operators map[string]*fsmtest.Sender
 }
 
 func newTreeRig(t *testing.T) *treeRig {
-	r := &treeRig{t: t, fed: testfed.New(2, 1, testfed.Open), regions: map[string]*testregion.Region{}, stores: map[string]*Store{},
-		now: time.UnixMilli(testregion.Start), operators: map[string]*testfed.Sender{}}
+	r := &treeRig{
+		t: t, fed: fsmtest.New(2, 1, fsmtest.Open), regions: map[string]*testregion.Region{}, stores: map[string]*Store{},
+		now: time.UnixMilli(testregion.Start), operators: map[string]*fsmtest.Sender{},
+	}
 	for _, name := range []string{"a", "b"} {
 		r.regions[name], r.operators[name] = testregion.New(t, r.fed, name), r.fed.Operator(name, testregion.Start)
 		r.restart(name)
@@ -39,8 +41,10 @@ func newTreeRig(t *testing.T) *treeRig {
 }
 
 func (r *treeRig) restart(region string) {
-	r.stores[region] = New(Config{Gossip: r, Validate: accept, State: r.regions[region].Machine, Leading: func() bool { return true }, Region: region, HasParent: true,
-		Document: r.regions[region].Document, Wall: func() time.Time { return r.now }, CosignKey: func() (pci.Signer, error) { return r.fed.Cosign[region], nil }})
+	r.stores[region] = New(Config{
+		Gossip: r, Validate: accept, State: r.regions[region].Machine, Leading: func() bool { return true }, Region: region, HasParent: true,
+		Document: r.regions[region].Document, Wall: func() time.Time { return r.now }, CosignKey: func() (pci.Signer, error) { return r.fed.Cosign[region], nil },
+	})
 }
 
 func (r *treeRig) Handle(gossip.Kind, gossip.Handler) {}
@@ -87,7 +91,7 @@ func flood(prefix string) (names []string) {
 // addChild registers a child, all of whose regions report their lists with the greatest counts.
 func (r *treeRig) addChild(region, name string, lists ...[]string) {
 	r.t.Helper()
-	c, parent := testfed.NewChild(name, len(lists)), r.regions[region]
+	c, parent := fsmtest.NewChild(name, len(lists)), r.regions[region]
 	parent.Accept(c.Register(r.operators[region], region))
 	for i, own := range c.Document.RegionNames() {
 		data := map[string]any{"region": region, "child": name, "patterns": pattern.ListData(items(pattern.ChildrenMax, lists[i]...))}
@@ -217,7 +221,7 @@ func TestSummariesCannotBeForged(t *testing.T) {
 	}
 	key, forged := r.fed.Cosign["a"], items(9, "forged")
 	for name, payload := range map[string][]byte{
-		"by an agent":       sign(testfed.Key("alice"), "a", 0, forged),
+		"by an agent":       sign(fsmtest.Key("alice"), "a", 0, forged),
 		"by another region": sign(r.fed.Cosign["b"], "a", 0, forged),
 		"of no region":      sign(key, "z", 0, forged),
 		"expired":           sign(key, "a", summaryTTL+time.Millisecond, forged),

@@ -8,11 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // withRoles returns a configuration in which each role has a token, which is also its cookie.
@@ -45,7 +45,7 @@ func proofOf(t *testing.T, action string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e, err := pci.Sign(pci.Draft{AgentType: "PAT", AgentID: "agent", Action: action, Data: data, PolicyHash: knownDigest, IhsanScore: 0.99, SNRScore: 0.95, Timestamp: time.Now()}, testfed.Key("agent"))
+	e, err := pci.Sign(pci.Draft{AgentType: "PAT", AgentID: "agent", Action: action, Data: data, PolicyHash: knownDigest, IhsanScore: 0.99, SNRScore: 0.95, Timestamp: time.Now()}, fsmtest.Key("agent"))
 	if err != nil {
 		t.Fatal(err)
 	}

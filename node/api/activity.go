@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 )
@@ -38,9 +38,11 @@ func (s *Server) callingAgents(r *http.Request, a args) (*reply, error) {
 }
 
 func (a args) activity() wire.ActivityQuery {
-	return wire.ActivityQuery{Agent: a["agent"], Person: a["person"], Decision: a["decision"], Effect: a["effect"], By: a["by"], Tool: a["tool"],
+	return wire.ActivityQuery{
+		Agent: a["agent"], Person: a["person"], Decision: a["decision"], Effect: a["effect"], By: a["by"], Tool: a["tool"],
 		Session: a["session"], Result: a["result"], Text: a["text"], Since: a.time(sinceParam), Until: a.time(untilParam),
-		RecordedSince: a.time(recordedParam), Before: a.number(beforeParam, 0), After: a.number(afterParam, 0), Limit: a.limit()}
+		RecordedSince: a.time(recordedParam), Before: a.number(beforeParam, 0), After: a.number(afterParam, 0), Limit: a.limit(),
+	}
 }
 
 func (s *Server) fromIndex(r *http.Request, read func(ctx context.Context, attested int64) (any, error)) (*reply, error) {
@@ -178,7 +180,7 @@ func (s *Server) inSteps(r *http.Request, a args, read func(ctx context.Context,
 	}
 	step, err := time.ParseDuration(a[stepParam])
 	if err != nil || step <= 0 || step%activity.StepMin != 0 {
-		return nil, failf(http.StatusBadRequest, "The value %q of step is wrong: it must be a multiple of 5m, such as 1h.", words.Clip(a[stepParam], 40))
+		return nil, failf(http.StatusBadRequest, "The value %q of step is wrong: it must be a multiple of 5m, such as 1h.", format.Clip(a[stepParam], 40))
 	}
 	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {
 		sums, err := read(ctx, since, until, step)

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

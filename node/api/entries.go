@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
@@ -73,8 +73,10 @@ func (v view) firstFrom(at time.Time) (index int64, err error) {
 
 // entryQuery translates a request for [activity.Index.Entries].
 func (v view) entryQuery(a args) (wire.EntryQuery, error) {
-	q := wire.EntryQuery{From: a.number(fromParam, 0), Before: min(cmp.Or(a.number(beforeParam, 0), v.size), v.size), Outcome: a["outcome"], Gate: wire.Gate(a["gate"]),
-		Agent: a["agent"], Action: a["action"], Session: cmp.Or(a["session"], a["search"]), OldestFirst: a["order"] == "oldest", Limit: a.limit() + 1}
+	q := wire.EntryQuery{
+		From: a.number(fromParam, 0), Before: min(cmp.Or(a.number(beforeParam, 0), v.size), v.size), Outcome: a["outcome"], Gate: wire.Gate(a["gate"]),
+		Agent: a["agent"], Action: a["action"], Session: cmp.Or(a["session"], a["search"]), OldestFirst: a["order"] == "oldest", Limit: a.limit() + 1,
+	}
 	first, end := int64(0), v.size
 	var err1, err2 error
 	if a[sinceParam] != "" {
@@ -194,9 +196,11 @@ func (v view) entryOf(r *http.Request, e *fsm.Entry, attested int64) wire.Entry 
 		shown.Claims.TookMillis = activity.TookMillis(data)
 	}
 	if v.mayShow(r, e.Index) == nil {
-		shown.Sent = &wire.Sent{Operation: data.At("operation").String(), Type: data.At("operation_type").String(), Name: data.At("name").String(),
+		shown.Sent = &wire.Sent{
+			Operation: data.At("operation").String(), Type: data.At("operation_type").String(), Name: data.At("name").String(),
 			Reason: textOf(data.At("reason")), Effects: effect.Read(pci.ReadObject(data)),
-			Model: words.Clip(data.At("meta", "inference", "model").String(), 128), Tier: words.Clip(data.At("meta", "inference", "tier").String(), 16)}
+			Model: format.Clip(data.At("meta", "inference", "model").String(), 128), Tier: format.Clip(data.At("meta", "inference", "tier").String(), 16),
+		}
 		if shown.Session == "" {
 			shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(), data.At("scope").String(), data.At("child").String())
 		}

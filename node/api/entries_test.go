@@ -12,10 +12,10 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -23,9 +23,9 @@ import (
 // Alice and bob share the sessions s0 and s1. A minute passes with each step.
 func busyRegion(t *testing.T) (s *server, steps []client.Entry) {
 	t.Helper()
-	fed := testfed.New(1, 1, testfed.Lenient)
+	fed := fsmtest.New(1, 1, fsmtest.Lenient)
 	r := testregion.New(t, fed, "a")
-	agents, operator := []*testfed.Sender{fed.Agent("alice", r.Now), fed.Agent("bob", r.Now)}, fed.Operator("a", r.Now)
+	agents, operator := []*fsmtest.Sender{fed.Agent("alice", r.Now), fed.Agent("bob", r.Now)}, fed.Operator("a", r.Now)
 	r.Accept(operator.Register("a", agents[0]))
 	r.Accept(operator.Register("a", agents[1]))
 	submit := func(agent int, action string, data map[string]any, head string, gate client.Gate, change ...func(*pci.Draft)) string {
@@ -50,12 +50,12 @@ func busyRegion(t *testing.T) (s *server, steps []client.Entry) {
 	for i := range 480 {
 		id, head := fmt.Sprint("s", i%2), &heads[i%2]
 		if i%31 == 30 {
-			submit(i/5%2, "session.transition", testfed.Transition(id, "recovered"), *head, client.GateStep)
+			submit(i/5%2, "session.transition", fsmtest.Transition(id, "recovered"), *head, client.GateStep)
 		}
 		if i%53 == 52 {
-			submit(1, "session.transition", testfed.Transition(id, "active"), *head, client.GateClaims, unsure)
+			submit(1, "session.transition", fsmtest.Transition(id, "active"), *head, client.GateClaims, unsure)
 		}
-		*head = submit(i/3%2, "session.transition", testfed.Transition(id, []string{"active", "computing", "validated", "committed"}[i/2%4]), *head, "")
+		*head = submit(i/3%2, "session.transition", fsmtest.Transition(id, []string{"active", "computing", "validated", "committed"}[i/2%4]), *head, "")
 	}
 	s, _ = newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), OpenEntries: true})
 	return s, steps
@@ -89,8 +89,15 @@ func TestEntries(t *testing.T) {
 			first := rapid.IntRange(0, len(steps)-2).Draw(t, "first")
 			one := steps[min(first+rapid.IntRange(1, 40).Draw(t, "entries"), len(steps)-1)]
 			q := url.Values{"since": {steps[first].Time.String()}, "until": {one.Time.String()}, "limit": {"7"}}
-			for _, f := range [][]string{{"agent", "alice", "bob"}, {"session", "s0", "s1"}, {"action", "session.open", "session.transition"}, {"gate", "step", "claims"},
-				{"outcome", "accepted", "refused"}, {"search", "s1", fmt.Sprint(steps[first].Index), steps[first].Receipt.Digest}, {"order", "oldest"}} {
+			for _, f := range [][]string{
+				{"agent", "alice", "bob"},
+				{"session", "s0", "s1"},
+				{"action", "session.open", "session.transition"},
+				{"gate", "step", "claims"},
+				{"outcome", "accepted", "refused"},
+				{"search", "s1", fmt.Sprint(steps[first].Index), steps[first].Receipt.Digest},
+				{"order", "oldest"},
+			} {
 				if rapid.IntRange(0, 2).Draw(t, "without") == 2 {
 					q.Set(f[0], rapid.SampledFrom(f[1:]).Draw(t, f[0]))
 				}
@@ -169,7 +176,7 @@ func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
 	r := testregion.New(t, fed, "a")
 	agent, last := r.Session("alice", "s")
 	ancestor := last.Head
-	last = r.Accept(agent.Sign("session.transition", testfed.Transition("s", "computing"), last.Head))
+	last = r.Accept(agent.Sign("session.transition", fsmtest.Transition("s", "computing"), last.Head))
 	last = r.Accept(agent.Sign("session.rollback", map[string]any{"session": "s", "ancestor": ancestor, "reason": "plain"}, last.Head))
 	want := []string{"plain"} // it costs no lookup
 	for i, text := range []string{"why", "why", "why", "erased", "why"} {
@@ -194,15 +201,17 @@ func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
 }
 
 func TestEntriesOfChildrenAreListed(t *testing.T) {
-	fed, child := testfed.New(1, 1), testfed.NewChild("leaf", 13, testfed.DefaultRules)
+	fed, child := fsmtest.New(1, 1), fsmtest.NewChild("leaf", 13, fsmtest.DefaultRules)
 	r := testregion.New(t, fed, "a")
 	r.Accept(child.Register(fed.Operator("a", r.Now), "a"))
 	r.Accept(child.Anchor("b", fed.Document, "a", r.Now))
 	child.Ledger[7] = []byte("rewritten")
 	r.Submit(child.Anchor("b", fed.Document, "a", r.Now))
 	s, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), OpenEntries: true})
-	for query, want := range map[string]string{"action=child.register": "child.register leaf ;",
-		"agent=child%2Fleaf%2Fb": "child.anchor leaf action;child.anchor leaf ;", "outcome=refused": "child.anchor leaf action;"} {
+	for query, want := range map[string]string{
+		"action=child.register":  "child.register leaf ;",
+		"agent=child%2Fleaf%2Fb": "child.anchor leaf action;child.anchor leaf ;", "outcome=refused": "child.anchor leaf action;",
+	} {
 		got := ""
 		for _, e := range answerOf[client.Entries](t, s, "/v1/entries?"+query).Entries {
 			got += fmt.Sprintf("%s %s %s;", e.Action, e.Sent.Name, e.Gate)

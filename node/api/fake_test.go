@@ -21,16 +21,16 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -215,7 +215,7 @@ func (f *fake) Document(digest [32]byte) ([]byte, error) {
 
 // Witnessed returns the signature of a witness.
 func (f *fake) Witnessed(body []byte) [][]byte {
-	line, err := certificate.Cosign(body, "witness", testfed.Key("witness"), testregion.CosignSeconds)
+	line, err := certificate.Cosign(body, "witness", fsmtest.Key("witness"), testregion.CosignSeconds)
 	if err != nil {
 		panic(err) // the key is in this process
 	}
@@ -244,7 +244,7 @@ func (f *fake) Reachability(context.Context) (*client.Reachability, error) {
 func (f *fake) Ready(context.Context) error { return f.ready }
 
 // fed has four regions with markets, and a rule against deleting the home.
-var fed = testfed.New(4, 1, testfed.Market, testfed.Unlimited, testfed.Rules)
+var fed = fsmtest.New(4, 1, fsmtest.Market, fsmtest.Unlimited, fsmtest.Rules)
 
 // known is the proof that [ledgerOf] puts in entry 7, if the ledger is long enough.
 var (
@@ -279,11 +279,11 @@ func ledgerOf(t testing.TB, size, covers int64) *testregion.Region {
 	return r
 }
 
-func grant(operator, agent *testfed.Sender) *pci.Envelope {
+func grant(operator, agent *fsmtest.Sender) *pci.Envelope {
 	return operator.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-" + agent.AgentID, "amount_micro": 1_000_000_000}, "")
 }
 
-func issue(agent *testfed.Sender) *pci.Envelope {
+func issue(agent *fsmtest.Sender) *pci.Envelope {
 	return agent.Sign("market.issue", map[string]any{"region": "a", "resource": "gpu", "quantity": 1, "price_micro": 5_000_000}, "")
 }
 

@@ -17,12 +17,12 @@ import (
 	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/memory"
 	"github.com/bizra/bizra/storage/recall"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -33,8 +33,8 @@ type memories struct {
 	texts    *textstore.Store
 	follower *recall.Follower
 	stall    func() // called in each step of the follower, if set
-	operator *testfed.Sender
-	agents   map[string]*testfed.Sender
+	operator *fsmtest.Sender
+	agents   map[string]*fsmtest.Sender
 }
 
 func (m *memories) View() (*fsm.View, error) { return m.region.Machine.View() }
@@ -61,7 +61,7 @@ func newMemories(t testing.TB) *memories {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &memories{t: t, region: testregion.New(t, fed, "a"), texts: texts, agents: map[string]*testfed.Sender{}}
+	m := &memories{t: t, region: testregion.New(t, fed, "a"), texts: texts, agents: map[string]*fsmtest.Sender{}}
 	m.operator = fed.Operator("a", m.region.Now)
 	for _, name := range []string{"alice", "bob", "rita"} {
 		m.agents[name] = fed.Agent(name, m.region.Now)
@@ -139,7 +139,7 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 	m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
 	cfg, secrets := withRoles(t)
 	roles, open, plain := m.serve(cfg), m.serve(api.Config{OpenEntries: true, Origin: cfg.Origin}), m.serve(api.Config{Origin: cfg.Origin})
-	alice, bob, rita := testfed.Key("agent-alice"), testfed.Key("agent-bob"), testfed.Key("agent-rita")
+	alice, bob, rita := fsmtest.Key("agent-alice"), fsmtest.Key("agent-bob"), fsmtest.Key("agent-rita")
 	reader, operator := visitor{token: secrets[access.Reader]}, visitor{token: tokenOfKey(fed.Operators["a"])}
 	scopes := func(n int) string { return `{"scopes":["team:*"` + strings.Repeat(`,"project:x"`, n-1) + `]}` }
 	for i, c := range []struct {
@@ -197,7 +197,7 @@ func TestNoRouteGivesAnAgentAnothersMemory(t *testing.T) {
 		t.Fatal("a reader does not get the memory")
 	}
 	for _, target := range everyTarget(id, "4", "alice") {
-		if hasMarker(visitor{peer: testfed.Key("agent-bob")}.ask(s, http.MethodGet, target, "")) {
+		if hasMarker(visitor{peer: fsmtest.Key("agent-bob")}.ask(s, http.MethodGet, target, "")) {
 			t.Errorf("%s shows the memory to an agent of another owner", target)
 		}
 	}
@@ -262,7 +262,7 @@ func TestNoExpiryMakesAnAnswerUnreadable(t *testing.T) {
 	m.store("alice", "team:shop", "honest", "")
 	id, send := m.announce("bob", "team:shop", "hostile", "", 1<<53-1)
 	send()
-	s, alice := m.serve(api.Config{}), visitor{peer: testfed.Key("agent-alice")}
+	s, alice := m.serve(api.Config{}), visitor{peer: fsmtest.Key("agent-alice")}
 	if got := alice.recalled(s, `{}`) + ", " + alice.recalled(s, "/"+id); got != "hostile honest, hostile" {
 		t.Errorf("beside a memory that expires after the year 9999, a search and a history give %q", got)
 	}
@@ -280,7 +280,7 @@ func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 			var refused atomic.Int64
 			for range requests {
 				go func() {
-					if (visitor{peer: testfed.Key("agent-" + agent)}).recalled(s, `{}`) == "429" {
+					if (visitor{peer: fsmtest.Key("agent-" + agent)}).recalled(s, `{}`) == "429" {
 						refused.Add(1)
 					}
 				}()
@@ -291,7 +291,7 @@ func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 			}
 		}
 		m.store("alice", "person", "alices", "")
-		alice := visitor{peer: testfed.Key("agent-alice")}
+		alice := visitor{peer: fsmtest.Key("agent-alice")}
 		flood("bob", perOwner)
 		if got := alice.recalled(s, `{}`); got != "alices" {
 			t.Errorf("during the flood of another owner, a search gives %q", got)
@@ -301,7 +301,7 @@ func TestReadsOfMemoriesLeaveRoom(t *testing.T) {
 			t.Errorf("during the floods, another request gets the status %d", w.Code)
 		}
 		<-time.After(time.Minute)
-		if got := (visitor{peer: testfed.Key("agent-bob")}).recalled(s, `{}`); got != "" {
+		if got := (visitor{peer: fsmtest.Key("agent-bob")}).recalled(s, `{}`); got != "" {
 			t.Errorf("after the floods, a search gives %q", got)
 		}
 	})
@@ -315,7 +315,7 @@ func FuzzMemoryQuery(f *testing.F) {
 	f.Fuzz(func(t *testing.T, query string) {
 		m := newMemories(t)
 		m.store("alice", "person", marker, "")
-		if got := (visitor{peer: testfed.Key("agent-bob")}).recalled(m.serve(api.Config{}), " "+query); !slices.Contains([]string{"", "400", "413"}, got) {
+		if got := (visitor{peer: fsmtest.Key("agent-bob")}).recalled(m.serve(api.Config{}), " "+query); !slices.Contains([]string{"", "400", "413"}, got) {
 			t.Errorf("the answer is %q", got)
 		}
 	})
@@ -325,7 +325,7 @@ func TestAnIndexOfMemoriesThatIsBehindAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMemories(t)
 		s := m.serve(api.Config{})
-		alice := visitor{peer: testfed.Key("agent-alice")}
+		alice := visitor{peer: fsmtest.Key("agent-alice")}
 		m.store("alice", "person", "kept", "")
 		forgotten := m.store("alice", "person", "forgotten", "")
 		m.store("bob", "team:shop", "erased", "")

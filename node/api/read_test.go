@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -227,7 +227,7 @@ func TestPages(t *testing.T) {
 }
 
 func TestMarketPages(t *testing.T) {
-	s, _ := newServer(t, &fake{region: testregion.New(t, testfed.New(1, 1), "a")}, api.Config{})
+	s, _ := newServer(t, &fake{region: testregion.New(t, fsmtest.New(1, 1), "a")}, api.Config{})
 	if p := recorded(t, call(s, "GET", "/v1/market", ""), 404); !strings.Contains(p.Detail, "has no market") {
 		t.Errorf("no market: %s", p.Detail)
 	}
@@ -281,9 +281,15 @@ func TestMarketPages(t *testing.T) {
 func TestMethods(t *testing.T) {
 	s, _ := newServer(t, &fake{}, api.Config{})
 	for _, c := range []struct{ method, target, allow string }{
-		{"GET", "/v1/proofs", "POST"}, {"PUT", "/v1/proofs", "POST"}, {"POST", "/v1/status", "GET, HEAD"}, {"DELETE", "/v1/sessions/x", "GET, HEAD"},
-		{"POST", "/metrics", "GET, HEAD"}, {"OPTIONS", "/v1/policy", "GET, HEAD"},
-		{"GET", "/v1/federation/adoptions", "POST"}, {"POST", "/v1/federation", "GET, HEAD"}, {"POST", "/healthz", "GET, HEAD"},
+		{"GET", "/v1/proofs", "POST"},
+		{"PUT", "/v1/proofs", "POST"},
+		{"POST", "/v1/status", "GET, HEAD"},
+		{"DELETE", "/v1/sessions/x", "GET, HEAD"},
+		{"POST", "/metrics", "GET, HEAD"},
+		{"OPTIONS", "/v1/policy", "GET, HEAD"},
+		{"GET", "/v1/federation/adoptions", "POST"},
+		{"POST", "/v1/federation", "GET, HEAD"},
+		{"POST", "/healthz", "GET, HEAD"},
 	} {
 		w := call(s, c.method, c.target, "")
 		recorded(t, w, 405)
@@ -325,10 +331,10 @@ func TestReadiness(t *testing.T) {
 
 // Once, a session in a list had no failed steps, but the same session by itself had some.
 func TestSessionsInAListAreWhatTheirPagesSay(t *testing.T) {
-	r := testregion.New(t, testfed.New(1, 1), "a")
+	r := testregion.New(t, fsmtest.New(1, 1), "a")
 	a, at := r.Session("alice", "s1")
 	for _, to := range []string{"computing", "failed", "recovered"} {
-		at = r.Accept(a.Sign("session.transition", testfed.Transition("s1", to), at.Head))
+		at = r.Accept(a.Sign("session.transition", fsmtest.Transition("s1", to), at.Head))
 	}
 	r.Session("bob", "s2")
 	s, _ := newServer(t, &fake{region: r}, api.Config{})

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -148,11 +148,11 @@ func (rt *route) read(r *http.Request) (args, error) {
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, failf(http.StatusBadRequest, "The query %q cannot be read: percent-encode its values.", words.Clip(r.URL.RawQuery, 80))
+		return nil, failf(http.StatusBadRequest, "The query %q cannot be read: percent-encode its values.", format.Clip(r.URL.RawQuery, 80))
 	}
 	for name, values := range query {
 		if !slices.ContainsFunc(rt.params, func(p param) bool { return p.in == inQuery && p.name == name }) {
-			return nil, failf(http.StatusBadRequest, "Query parameter %q is not known here; known: %s.", words.Clip(name, 40), rt.known())
+			return nil, failf(http.StatusBadRequest, "Query parameter %q is not known here; known: %s.", format.Clip(name, 40), rt.known())
 		}
 		if len(values) != 1 {
 			return nil, failf(http.StatusBadRequest, "Query parameter %q occurs %d times; give it once.", name, len(values))
@@ -176,7 +176,7 @@ func (rt *route) read(r *http.Request) (args, error) {
 			continue
 		}
 		if must := p.check(value); must != "" {
-			return nil, failf(http.StatusBadRequest, "The value %q of %s is wrong: it must be %s.", words.Clip(value, 80), p.name, must)
+			return nil, failf(http.StatusBadRequest, "The value %q of %s is wrong: it must be %s.", format.Clip(value, 80), p.name, must)
 		}
 		a[p.name] = value
 	}

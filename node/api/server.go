@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/connlimit"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/access"
 )
 
@@ -176,5 +176,5 @@ func (s *Server) unknown(r *http.Request, _ args) (*reply, error) {
 	if other := versionPath.FindString(r.URL.Path); other != "" && other != "/v1" && other != "/v1/" {
 		return nil, failf(http.StatusNotFound, "This node supports version 1 of the API, whose paths begin with /v1/. A newer release may support others.")
 	}
-	return nil, failf(http.StatusNotFound, "There is nothing at %q. Proofs go to POST /v1/proofs; /docs lists all endpoints.", words.Clip(r.URL.Path, 80))
+	return nil, failf(http.StatusNotFound, "There is nothing at %q. Proofs go to POST /v1/proofs; /docs lists all endpoints.", format.Clip(r.URL.Path, 80))
 }

@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 type connAt struct {
@@ -131,10 +131,10 @@ func TestNoSenderUsesUpASharedLimit(t *testing.T) {
 				for i := range places {
 					clients.send(fmt.Sprint("198.51.100.", i), c.hold)
 				}
-				unknown := testfed.Key("unknown")
+				unknown := fsmtest.Key("unknown")
 				expect("an unknown key", "192.0.2.1", withKey(c.probe, unknown), http.StatusTooManyRequests)
 				expect("a reader", "2001:db8::1", withKey(c.probe, reader()), http.StatusOK)
-				expect("an agent", "2001:db8::1", withKey(c.probe, testfed.Key("agent-alice")), http.StatusOK)
+				expect("an agent", "2001:db8::1", withKey(c.probe, fsmtest.Key("agent-alice")), http.StatusOK)
 
 				clients.leave()
 				expect("the site afterwards", "2001:db8::1", c.probe, http.StatusOK)

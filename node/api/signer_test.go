@@ -12,22 +12,24 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/consensus/submit/decoded"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // TestAStolenKeyNeedsATokenOnEveryWay sends what operators and approvers sign: alone, in a batch, and by the protocol for submissions.
 func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
-	r := testregion.New(t, testfed.New(1, 1, testfed.Open), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
 	operator := r.Fed.Operator("a", r.Now)
-	register := func(id, owner string, approver bool) *testfed.Sender {
+	register := func(id, owner string, approver bool) *fsmtest.Sender {
 		a := r.Fed.Agent(id, r.Now)
-		r.Accept(operator.Sign("agent.register", map[string]any{"region": "a", "agent_id": id, "agent_type": "PAT", "owner": owner, "approver": approver,
-			"public_key": hexOf(a.Key.Public())}, ""))
+		r.Accept(operator.Sign("agent.register", map[string]any{
+			"region": "a", "agent_id": id, "agent_type": "PAT", "owner": owner, "approver": approver,
+			"public_key": hexOf(a.Key.Public()),
+		}, ""))
 		return a
 	}
 	approver, laptop, others, revoked := register("approver", "ada", true), register("laptop", "ada", false), register("other", "bob", false), register("old", "ada", false)
@@ -43,7 +45,7 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 	stream := api.StreamCheck(f, cfg)
 	for _, c := range []struct {
 		name         string
-		signer, peer *testfed.Sender
+		signer, peer *fsmtest.Sender
 		action       string
 		token        access.Role
 		allowed      bool
@@ -104,7 +106,7 @@ func (b *decodedCounter) Submit(ctx context.Context, raw [][]byte) ([]api.ProofR
 }
 
 func TestTheCheckOfRolesPassesItsEnvelopesOn(t *testing.T) {
-	r := testregion.New(t, testfed.New(1, 1, testfed.Open), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
 	backend := &decodedCounter{fake: &fake{t: t, region: r}}
 	cfg, _ := withRoles(t)
 	cfg.Registry = prometheus.NewRegistry()

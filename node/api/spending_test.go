@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -21,13 +21,13 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 		agent := fed.Agent(name, r.Now)
 		r.Accept(operator.Register("a", agent))
 		opened := r.Accept(agent.Sign("session.open", opening(name+".1"), ""))
-		r.Accept(agent.Sign("session.transition", testfed.Transition(name+".1", "active", "spent", map[string]any{"tokens": i + 1}), opened.Head))
+		r.Accept(agent.Sign("session.transition", fsmtest.Transition(name+".1", "active", "spent", map[string]any{"tokens": i + 1}), opened.Head))
 	}
 	r.Accept(operator.Register("a", fed.Agent("bob", r.Now)))
 	r.Accept(operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
 	cfg, secrets := withRoles(t)
 	s, _ := newServer(t, &fake{region: r}, cfg)
-	all, alice := visitor{token: secrets[access.Reader]}, testfed.Key("agent-alice")
+	all, alice := visitor{token: secrets[access.Reader]}, fsmtest.Key("agent-alice")
 	for _, c := range []struct {
 		who         visitor
 		query, want string
@@ -40,11 +40,11 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 		{visitor{peer: alice}, "after=owner-of-alice", "alice=1"},
 		{visitor{peer: alice}, "agents=al", "alice=1 (alice in alice: 1)"},
 		{visitor{peer: alice}, "agents=rita", ""},
-		{visitor{peer: testfed.Key("agent-bob")}, "", "bob"},
+		{visitor{peer: fsmtest.Key("agent-bob")}, "", "bob"},
 		{visitor{}, "", "refused"},
 		{visitor{token: secrets[access.Agent]}, "agents=al", "refused"},
-		{visitor{peer: testfed.Key("agent-rita")}, "", "refused"},
-		{visitor{token: tokenOfKey(testfed.Key("unknown"))}, "", "refused"},
+		{visitor{peer: fsmtest.Key("agent-rita")}, "", "refused"},
+		{visitor{token: tokenOfKey(fsmtest.Key("unknown"))}, "", "refused"},
 	} {
 		w := c.who.ask(s, http.MethodGet, "/v1/spending?"+c.query, "")
 		got := "refused"
@@ -90,13 +90,13 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 	spent := map[string]any{"tokens": 777_123_456, "cost": 777_123_456}
 	amount := regexp.MustCompile(`777\D?123\D?456`)
 	var ids []string
-	for session, opener := range map[string]*testfed.Sender{"alice": alice, "shared": bob} {
+	for session, opener := range map[string]*fsmtest.Sender{"alice": alice, "shared": bob} {
 		data := opening(session)
 		if opener == bob {
 			data["agents"] = []any{"alice"}
 		}
 		opened := r.Accept(opener.Sign("session.open", data, ""))
-		spending := testfed.Transition(session, "active", "spent", spent)
+		spending := fsmtest.Transition(session, "active", "spent", spent)
 		step := r.Accept(alice.Sign("session.transition", spending, opened.Head))
 		ids = append(ids, session, hexOf(step.Digest), fmt.Sprint(step.Index))
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/connlimit"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/trace"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -61,7 +61,7 @@ func (s *Server) submitBody(r *http.Request) (*reply, error) {
 // bodyMedia returns the media type of the body. The default is one JSON object.
 func bodyMedia(r *http.Request) (string, error) {
 	if enc := r.Header.Get("Content-Encoding"); enc != "" && !strings.EqualFold(enc, "identity") {
-		return "", failf(http.StatusUnsupportedMediaType, "Content-Encoding %q is not supported; send the body without compression.", words.Clip(enc, 32))
+		return "", failf(http.StatusUnsupportedMediaType, "Content-Encoding %q is not supported; send the body without compression.", format.Clip(enc, 32))
 	}
 	given := r.Header.Values("Content-Type")
 	if len(given) == 0 || len(given) == 1 && given[0] == "" {
@@ -72,13 +72,13 @@ func bodyMedia(r *http.Request) (string, error) {
 	switch {
 	case err != nil || len(given) > 1:
 	case hasCharset && !strings.EqualFold(charset, "utf-8"):
-		return "", failf(http.StatusUnsupportedMediaType, "charset %q is not supported; proofs are UTF-8.", words.Clip(charset, 32))
+		return "", failf(http.StatusUnsupportedMediaType, "charset %q is not supported; proofs are UTF-8.", format.Clip(charset, 32))
 	case media == wire.MediaJSON, media == wire.MediaNDJSON:
 		return media, nil
 	}
 	return "", failf(http.StatusUnsupportedMediaType,
 		"Content-Type %q is not supported; send one proof as %s, or several proofs, one a line, as %s (curl: -H 'Content-Type: %s' --data-binary @FILE).",
-		words.Clip(strings.Join(given, ", "), 64), wire.MediaJSON, wire.MediaNDJSON, wire.MediaNDJSON)
+		format.Clip(strings.Join(given, ", "), 64), wire.MediaJSON, wire.MediaNDJSON, wire.MediaNDJSON)
 }
 
 // readObject reads a body that must be one JSON object, such as a "question".

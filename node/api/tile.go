@@ -11,7 +11,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -82,7 +82,7 @@ func parseTile(path string) (tlog.Tile, error) {
 	t, err := torchwood.ParseTilePath(path)
 	// The parser also accepts tile/data/, another standard's name for bundles.
 	if err != nil || torchwood.TilePath(t) != path {
-		return t, failf(http.StatusNotFound, "%q is not the path of a tile: c2sp.org/tlog-tiles has /tile/<level>/<number>[.p/<width>] and /tile/entries/<number>[.p/<width>], numbers in groups of three digits such as x001/067.", words.Clip("/"+path, 80))
+		return t, failf(http.StatusNotFound, "%q is not the path of a tile: c2sp.org/tlog-tiles has /tile/<level>/<number>[.p/<width>] and /tile/entries/<number>[.p/<width>], numbers in groups of three digits such as x001/067.", format.Clip("/"+path, 80))
 	}
 	return t, nil
 }

@@ -14,17 +14,17 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm/certificate"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 const origin = "test/a"
 
-func reader() *pci.PrivateKey { return testfed.Key("reader") }
+func reader() *pci.PrivateKey { return fsmtest.Key("reader") }
 
 func readers() api.Config {
 	return api.Config{Origin: origin, Readers: [][32]byte{reader().Public()}}
@@ -43,7 +43,7 @@ func bearerOf(key *pci.PrivateKey, origin string, valid time.Duration) string {
 // certifiedLedger returns a backend for a region with more than two tiles of entries. The last few have no certificate.
 func certifiedLedger(t testing.TB) (*fake, *testregion.Region) {
 	t.Helper()
-	r := testregion.New(t, testfed.New(4, 1), "a")
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	var step func()
 	for i := range 10 { // a session has at most 64 tips
 		id := fmt.Sprint("s", i)
@@ -154,7 +154,7 @@ func TestEntriesNeedReader(t *testing.T) {
 			"expired":            {bearer(reader(), 0), 401},
 			"for too long":       {bearer(reader(), client.ReaderTokenLongest+time.Minute), 401},
 			"for another region": {bearerOf(reader(), "test/b", time.Hour), 401},
-			"a key not listed":   {bearer(testfed.Key("other"), time.Hour), 403},
+			"a key not listed":   {bearer(fsmtest.Key("other"), time.Hour), 403},
 			"a listed key":       {token, 200},
 			"in small letters":   {"bearer" + strings.TrimPrefix(token, "Bearer"), 200},
 		} {

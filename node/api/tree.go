@@ -12,11 +12,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -110,7 +110,7 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 	child, err := v.Child(name)
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
-		return nil, nil, failf(http.StatusForbidden, "No child %q is registered in region %s. An operator of that region registers it with `bizra child add`.", words.Clip(name, 64), v.Region())
+		return nil, nil, failf(http.StatusForbidden, "No child %q is registered in region %s. An operator of that region registers it with `bizra child add`.", format.Clip(name, 64), v.Region())
 	case err != nil:
 		return nil, nil, err
 	case child.Removed:
@@ -119,7 +119,7 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 	at := slices.IndexFunc(child.Regions, func(r fsm.ChildRegion) bool { return r.Name == region })
 	if at < 0 || !v.IsChildKey(name, region, key) {
 		f := failf(http.StatusForbidden, "Version %d of the document of child %q does not list this cosign key for region %q. Check --parent-name. After a change of keys, a region that it lists must send the next document.",
-			child.Document, name, words.Clip(region, 64))
+			child.Document, name, format.Clip(region, 64))
 		f.ChildDocument = child.Document
 		return nil, nil, f
 	}

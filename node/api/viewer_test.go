@@ -18,12 +18,12 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -130,7 +130,7 @@ func markedRegion(t *testing.T) (r *testregion.Region, ids []string) {
 		r.Accept(operator.Register("a", agent))
 		opened := r.Accept(agent.Sign("session.open", map[string]any{"region": "a", "session": name, "reason": marker}, ""))
 		step := func(to string, more ...any) map[string]any {
-			return testfed.Transition(name, to, append(more, "reason", marker, "input", marker,
+			return fsmtest.Transition(name, to, append(more, "reason", marker, "input", marker,
 				"meta", map[string]any{"description": "takes the next step of " + marker, "person": marker, "host": marker})...)
 		}
 		active := r.Accept(agent.Sign("session.transition", step("active"), opened.Head))
@@ -176,13 +176,17 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 	r, ids := markedRegion(t)
 	x := indexOf(t, r)
 	withTokens, secrets := withRoles(t)
-	bob, rita, alice, operator := testfed.Key("agent-bob"), testfed.Key("agent-rita"), testfed.Key("agent-alice"), fed.Operators["a"]
-	lower := map[string]visitor{"nobody": {}, "the role agent": {token: secrets[access.Agent]}, "an unknown key": {token: tokenOfKey(testfed.Key("unknown"))},
+	bob, rita, alice, operator := fsmtest.Key("agent-bob"), fsmtest.Key("agent-rita"), fsmtest.Key("agent-alice"), fed.Operators["a"]
+	lower := map[string]visitor{
+		"nobody": {}, "the role agent": {token: secrets[access.Agent]}, "an unknown key": {token: tokenOfKey(fsmtest.Key("unknown"))},
 		"another agent": {token: tokenOfKey(bob)}, "another agent over libp2p": {peer: bob},
 		"a revoked agent": {token: tokenOfKey(rita)}, "a revoked agent over libp2p": {peer: rita}, "an operator's key over libp2p": {peer: operator},
-		"an expired token of the signer": {token: strings.TrimPrefix(bearer(alice, -time.Hour), "Bearer ")}}
-	own := []string{"/v1/proofs/" + ids[1] + "/bundle", "/v1/proofs/" + ids[3] + "/bundle", "/v1/sessions/alice/bundle", "/v1/sessions/alice/history",
-		"/v1/entries", "/v1/entries/" + ids[4], "/v1/entries/" + ids[1]}
+		"an expired token of the signer": {token: strings.TrimPrefix(bearer(alice, -time.Hour), "Bearer ")},
+	}
+	own := []string{
+		"/v1/proofs/" + ids[1] + "/bundle", "/v1/proofs/" + ids[3] + "/bundle", "/v1/sessions/alice/bundle", "/v1/sessions/alice/history",
+		"/v1/entries", "/v1/entries/" + ids[4], "/v1/entries/" + ids[1],
+	}
 	for name, cfg := range map[string]api.Config{"reader keys": readers(), "tokens": withTokens} {
 		cfg.Activity = x
 		s, _ := newServer(t, &fake{region: r}, cfg)
@@ -242,7 +246,7 @@ func TestAClientProvesItsKeys(t *testing.T) {
 	s, _ := newServer(t, &fake{covers: 40}, cfg)
 	node := httptest.NewServer(s.Handler())
 	defer node.Close()
-	keys := []pci.Signer{testfed.Key("unknown")}
+	keys := []pci.Signer{fsmtest.Key("unknown")}
 	c, err := client.New(client.Config{URLs: []string{node.URL}, Token: secrets[access.Agent], Keys: func() []pci.Signer { return keys }})
 	if err != nil {
 		t.Fatal(err)
@@ -251,7 +255,7 @@ func TestAClientProvesItsKeys(t *testing.T) {
 	if _, err := c.Bundle(t.Context(), knownDigest, true); err == nil || !strings.Contains(err.Error(), "Only readers and the agent that signed") {
 		t.Errorf("without the signer's key: %v", err)
 	}
-	keys = append(keys, testfed.Key("agent-alice"))
+	keys = append(keys, fsmtest.Key("agent-alice"))
 	if _, err := c.Bundle(t.Context(), knownDigest, false); err != nil {
 		t.Error(err)
 	}

@@ -8,9 +8,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

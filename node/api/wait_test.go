@@ -13,10 +13,10 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -166,8 +166,10 @@ func TestSessionBundle(t *testing.T) {
 
 func TestWaitParameters(t *testing.T) {
 	s, _ := newServer(t, &fake{}, api.Config{})
-	for _, q := range []string{"wait=", "wait=refused", "wait=Attested", "timeout=1s", "wait=attested&timeout=", "wait=attested&timeout=5",
-		"wait=attested&timeout=-1s", "wait=attested&timeout=30.001s", "wait=attested&timeout=1s&timeout=1s", "wait=attested&consistency=x", "wait=attested&for=1"} {
+	for _, q := range []string{
+		"wait=", "wait=refused", "wait=Attested", "timeout=1s", "wait=attested&timeout=", "wait=attested&timeout=5",
+		"wait=attested&timeout=-1s", "wait=attested&timeout=30.001s", "wait=attested&timeout=1s&timeout=1s", "wait=attested&consistency=x", "wait=attested&for=1",
+	} {
 		recorded(t, call(s, "GET", "/v1/proofs/"+knownDigest+"?"+q, ""), 400)
 	}
 }
@@ -345,8 +347,10 @@ func TestPatterns(t *testing.T) {
 	if w := call(s, "GET", "/v1/patterns?region=c", ""); w.Code != 200 || strings.TrimSpace(w.Body.String()) != `{"patterns":[]}` {
 		t.Errorf("none: %d %s", w.Code, w.Body)
 	}
-	for target, status := range map[string]int{"?from=-1": 400, "?limit=501": 400, "?impact=1": 400, "?consistency=stale": 400, "?agent=" + strings.Repeat("a", 257): 400,
-		"?name=" + strings.Repeat("a", 256): 200, "/" + strings.Repeat("0", 63) + "3": 200, "/" + knownDigest: 404, "/x": 400} {
+	for target, status := range map[string]int{
+		"?from=-1": 400, "?limit=501": 400, "?impact=1": 400, "?consistency=stale": 400, "?agent=" + strings.Repeat("a", 257): 400,
+		"?name=" + strings.Repeat("a", 256): 200, "/" + strings.Repeat("0", 63) + "3": 200, "/" + knownDigest: 404, "/x": 400,
+	} {
 		if w := call(s, "GET", "/v1/patterns"+target, ""); w.Code != status {
 			t.Errorf("%s: %d %s, want %d", target, w.Code, w.Body, status)
 		}
@@ -355,12 +359,12 @@ func TestPatterns(t *testing.T) {
 
 // TestWaitWhileAlone: a region's own certificate attests nothing. Waiting fails while the region is alone, and goes on once another has joined.
 func TestWaitWhileAlone(t *testing.T) {
-	r := testregion.New(t, testfed.New(1, 1), "a")
+	r := testregion.New(t, fsmtest.New(1, 1), "a")
 	_, rec := r.Session("alice", "s")
 	seal := r.Seal()
 	r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal)))
 	next := r.Fed.Next(func(d *federation.Document) {
-		d.Regions = append(d.Regions, testfed.New(2, 1).Document.Regions[1])
+		d.Regions = append(d.Regions, fsmtest.New(2, 1).Document.Regions[1])
 		d.Regions[1].Generation = d.Version
 	})
 	adoption := r.Fed.Operator("a", r.Now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "", func(d *pci.Draft) { d.Nonce = [32]byte{1} })

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/connlimit"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -102,8 +102,10 @@ func (w *statusWriter) WriteHeader(status int) {
 
 func (s *Server) record(r *http.Request, id, route string, status int, took time.Duration, cause error) {
 	s.metrics.answered(route, status, took)
-	attrs := []slog.Attr{slog.String("id", id), slog.String("method", r.Method), slog.String("route", route),
-		slog.Int("status", status), slog.Duration("took", took), slog.String("from", r.RemoteAddr)}
+	attrs := []slog.Attr{
+		slog.String("id", id), slog.String("method", r.Method), slog.String("route", route),
+		slog.Int("status", status), slog.Duration("took", took), slog.String("from", r.RemoteAddr),
+	}
 	level := slog.LevelDebug
 	if cause != nil {
 		attrs = append(attrs, slog.String("cause", cause.Error()))
@@ -157,7 +159,7 @@ func checkMethod(r *http.Request, method string) *failure {
 	case method == http.MethodGet && r.Method == http.MethodHead:
 		return nil
 	}
-	f := failf(http.StatusMethodNotAllowed, "%s is not allowed here; use %s.", words.Clip(r.Method, 16), method)
+	f := failf(http.StatusMethodNotAllowed, "%s is not allowed here; use %s.", format.Clip(r.Method, 16), method)
 	f.header = map[string]string{"Allow": strings.Replace(method, http.MethodGet, "GET, HEAD", 1)}
 	return f
 }

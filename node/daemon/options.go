@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/bizra/bizra/consensus/federation/anchor"
-	"github.com/bizra/bizra/internal/userfile"
+	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 // HTTPDefault is the default address of the HTTP API.

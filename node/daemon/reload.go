@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/userfile"
 	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 // Reload reads the options again, applies the level of the log, the readers, the roles and the tokens, and notes the result.

@@ -14,22 +14,22 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
 const hour = 3_600_000
 
-func signedBy(s *testfed.Sender, action string, data map[string]any) change {
+func signedBy(s *fsmtest.Sender, action string, data map[string]any) change {
 	return change{Proofs: [][]byte{s.Sign(action, data, "").Canonical()}}
 }
 
-func voterChange(s *testfed.Sender, op string, node federation.Key) change {
+func voterChange(s *fsmtest.Sender, op string, node federation.Key) change {
 	return signedBy(s, fsm.ActionRegionVoter, map[string]any{"region": "a", "op": op, "node": node.String()})
 }
 
-func adoption(f *testfed.Federation, by ...*testfed.Sender) change {
+func adoption(f *fsmtest.Federation, by ...*fsmtest.Sender) change {
 	c := change{Document: f.Document.Canonical()}
 	for _, s := range by {
 		c.Proofs = append(c.Proofs, s.Sign(fsm.ActionFederationApprove, f.Adopts(), "").Canonical())
@@ -38,10 +38,10 @@ func adoption(f *testfed.Federation, by ...*testfed.Sender) change {
 }
 
 func TestOnlyOperatorsChooseVoters(t *testing.T) {
-	f := testfed.New(1, 3)
-	founder, node := federation.Key(f.Nodes["a"][0].Public()), federation.Key(testfed.Key("node").Public())
+	f := fsmtest.New(1, 3)
+	founder, node := federation.Key(f.Nodes["a"][0].Public()), federation.Key(fsmtest.Key("node").Public())
 	operator, later, other, third := f.Operator("a", hour), f.Operator("a", 2*hour), f.Agent("other", hour), f.Agent("third", hour)
-	withOperators := func(f *testfed.Federation, needed int64, operators ...*testfed.Sender) *testfed.Federation {
+	withOperators := func(f *fsmtest.Federation, needed int64, operators ...*fsmtest.Sender) *fsmtest.Federation {
 		return f.Next(func(d *federation.Document) {
 			r := &d.Regions[0]
 			r.Operators, r.OperatorsNeeded = nil, needed
@@ -59,7 +59,7 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 		return signedBy(later, fsm.ActionRegionRecover, map[string]any{"region": "a", "survivor": survivor.String()})
 	}
 	for name, c := range map[string]struct {
-		trusted       *testfed.Federation
+		trusted       *fsmtest.Federation
 		changes       []change
 		founder, node bool
 	}{
@@ -117,7 +117,7 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 		answer(r.Nodes[2], response{Changes: []change{{Document: make([]byte, pageBytes)}}, More: true}) // without end
 		at := func(n *testhosts.Node) peer.AddrInfo { return peer.AddrInfo{ID: n.ID(), Addrs: n.Host.Addrs()} }
 
-		f := NewFinder(r.NewHost(t, testfed.Key("laptop")), r.Fed.Document, "a", []peer.AddrInfo{at(member), at(r.Nodes[2])}, nil)
+		f := NewFinder(r.NewHost(t, fsmtest.Key("laptop")), r.Fed.Document, "a", []peer.AddrInfo{at(member), at(r.Nodes[2])}, nil)
 		for range len(r.Nodes) {
 			if id, err := f.Voter(t.Context()); id != honest.ID() {
 				t.Fatalf("the finder uses %v (%v), want the honest voter %v", id, err, honest.ID())
@@ -128,7 +128,7 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, liar := range []*testhosts.Node{removed, member} {
-			again := NewFinder(r.NewHost(t, testfed.Key(fmt.Sprint("restarted-", i))), r.Fed.Document, "a", nil, f.State())
+			again := NewFinder(r.NewHost(t, fsmtest.Key(fmt.Sprint("restarted-", i))), r.Fed.Document, "a", nil, f.State())
 			if err := again.Meet(t.Context(), at(liar)); !errors.Is(err, ErrNotVoter) {
 				t.Errorf("after a restart, and without the honest voter, liar %d gives %v, want %v", i, err, ErrNotVoter)
 			}
@@ -138,9 +138,9 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 
 // FuzzChanges reads what a node sends, and what a client has saved. Without an operator's key, nothing makes a node a voter.
 func FuzzChanges(f *testing.F) {
-	fed := testfed.New(1, 1)
-	node := federation.Key(testfed.Key("node").Public())
-	res := response{Changes: []change{adoption(fed.Next(testfed.Stricter)), voterChange(fed.Agent("thief", hour), fsm.VoterAdd, node)}, Voters: []hint{{node[:], []string{"/ip4/192.0.2.1/tcp/1"}}}}
+	fed := fsmtest.New(1, 1)
+	node := federation.Key(fsmtest.Key("node").Public())
+	res := response{Changes: []change{adoption(fed.Next(fsmtest.Stricter)), voterChange(fed.Agent("thief", hour), fsm.VoterAdd, node)}, Voters: []hint{{node[:], []string{"/ip4/192.0.2.1/tcp/1"}}}}
 	testhosts.Seed(f, res)
 	f.Add(NewFinder(nil, fed.Document, "a", nil, nil).State())
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -14,8 +14,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -48,7 +48,7 @@ func newLaptop(t *testing.T) *laptop {
 		}
 		t.Cleanup(func() { _ = m.Close() })
 	}
-	l.Finder = NewFinder(r.NewHost(t, testfed.Key("laptop")), r.Fed.Document, "a", named, nil)
+	l.Finder = NewFinder(r.NewHost(t, fsmtest.Key("laptop")), r.Fed.Document, "a", named, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { l.Run(ctx, func([]byte) error { return nil }, log) })

@@ -20,7 +20,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/internal/filelimit"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/daemon"
 	"github.com/bizra/bizra/node/home"
@@ -154,7 +154,7 @@ func (c *checker) files() {
 	case n < filesWanted:
 		c.add("files", Warning, fmt.Sprintf("%d may be open, so the node takes few HTTP connections", n), "Run `ulimit -n 65536`, or set LimitNOFILE in its systemd unit.")
 	default:
-		c.add("files", OK, words.Number(int64(n))+" may be open", "")
+		c.add("files", OK, format.Number(int64(n))+" may be open", "")
 	}
 }
 
@@ -165,12 +165,12 @@ func (c *checker) disk(cfg *node.Config) {
 	if err == nil {
 		took, err = timeSyncs(cfg.Home)
 	}
-	text := fmt.Sprintf("%s free, a synced write takes %v", words.Bytes(free.Bytes), took.Round(10*time.Microsecond))
+	text := fmt.Sprintf("%s free, a synced write takes %v", format.Bytes(free.Bytes), took.Round(10*time.Microsecond))
 	switch {
 	case err != nil:
 		c.add("disk", Fault, err.Error(), "Check the disk and its permissions.")
 	case free.Bytes < cfg.Raft.DiskFreeMin:
-		c.add("disk", Fault, text, "Make room: with less than "+words.Bytes(cfg.Raft.DiskFreeMin)+", the node accepts no proofs while it is the leader.")
+		c.add("disk", Fault, text, "Make room: with less than "+format.Bytes(cfg.Raft.DiskFreeMin)+", the node accepts no proofs while it is the leader.")
 	case took > syncSlow:
 		c.add("disk", Warning, text, "Use a faster disk: each proof waits for such a write on most voters.")
 	default:

@@ -14,10 +14,10 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -42,22 +42,24 @@ func (r *region) Submit(_ context.Context, raw [][]byte) ([]submit.Decided, erro
 
 // newInviter returns the inviter of a region with open registration, which knows the token "token".
 func newInviter(t testing.TB) (*Inviter, *region) {
-	fed := testfed.New(1, 1, testfed.Open)
+	fed := fsmtest.New(1, 1, fsmtest.Open)
 	r := &region{Region: testregion.New(t, fed, "a")}
-	r.Accept(fed.Operator("a", r.Now).Sign(fsm.ActionMemberInvite, map[string]any{"region": "a", "token": fmt.Sprintf("%x", testfed.Key("token").Public()),
-		"digest": fmt.Sprintf("%x", fed.Document.Digest()), "until": time.Now().Add(MembershipDefault).UnixMilli()}, ""))
+	r.Accept(fed.Operator("a", r.Now).Sign(fsm.ActionMemberInvite, map[string]any{
+		"region": "a", "token": fmt.Sprintf("%x", fsmtest.Key("token").Public()),
+		"digest": fmt.Sprintf("%x", fed.Document.Digest()), "until": time.Now().Add(MembershipDefault).UnixMilli(),
+	}, ""))
 	return &Inviter{Node: r, Region: "a", Log: slog.New(slog.DiscardHandler)}, r
 }
 
 // applicant returns a node of this machine with a token, or without one if token is "".
 func (r *region) applicant(t testing.TB, node, token string) p2p.Applicant {
-	from := p2p.Applicant{ID: p2p.PeerID(testfed.Key(node).Public()), Loopback: true}
+	from := p2p.Applicant{ID: p2p.PeerID(fsmtest.Key(node).Public()), Loopback: true}
 	if token == "" {
 		return from
 	}
-	draft, err1 := fsm.JoinDraft(r.Document(), "a", testfed.Key(token).Public(), testfed.Key(node))
+	draft, err1 := fsm.JoinDraft(r.Document(), "a", fsmtest.Key(token).Public(), fsmtest.Key(node))
 	draft.Timestamp = time.UnixMilli(r.Now)
-	env, err2 := pci.Sign(draft, testfed.Key(token))
+	env, err2 := pci.Sign(draft, fsmtest.Key(token))
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
 	}
@@ -110,11 +112,11 @@ func TestOnlyTheLedgerConfirmsAToken(t *testing.T) {
 		_, err := access.Admit(p2p.PeerID(inv.Node), inv.Canonical())
 		return err == nil
 	}
-	early, err := in.invitation(r.View(), testfed.Key("token").Public())
+	early, err := in.invitation(r.View(), fsmtest.Key("token").Public())
 	if err != nil || admitted(early) {
 		t.Fatalf("an unused token admits the zero key, or: %v", err)
 	}
-	if early.Node = testfed.Key("node").Public(); admitted(early) {
+	if early.Node = fsmtest.Key("node").Public(); admitted(early) {
 		t.Fatal("the holder of a token is admitted without using it")
 	}
 	from := r.applicant(t, "node", "token")
@@ -123,7 +125,7 @@ func TestOnlyTheLedgerConfirmsAToken(t *testing.T) {
 		t.Fatalf("got %+v, %v; want %+v", inv, err, early)
 	}
 	for what, change := range map[string]func(*p2p.Invitation){
-		"another node":  func(i *p2p.Invitation) { i.Node = testfed.Key("reader of the ledger").Public() },
+		"another node":  func(i *p2p.Invitation) { i.Node = fsmtest.Key("reader of the ledger").Public() },
 		"a later end":   func(i *p2p.Invitation) { i.ExpiresMillis++ },
 		"another token": func(i *p2p.Invitation) { i.Token[0]++ },
 		"no token":      func(i *p2p.Invitation) { i.Token = federation.Key{} },
@@ -137,7 +139,7 @@ func TestOnlyTheLedgerConfirmsAToken(t *testing.T) {
 		t.Fatalf("the node is a %v", access.Role(from.ID))
 	}
 	next := r.Fed.Next(func(d *federation.Document) {
-		d.Regions[0].Operators = []federation.Key{testfed.Key("successor").Public()}
+		d.Regions[0].Operators = []federation.Key{fsmtest.Key("successor").Public()}
 	})
 	if err := access.SetDocument(next.Document); err != nil || admitted(inv) || access.Role(from.ID) != p2p.Stranger {
 		t.Errorf("after its operator was removed, the node is a %v: %v", access.Role(from.ID), err)
@@ -171,7 +173,7 @@ func TestAUsedTokenNamesItsNode(t *testing.T) {
 }
 
 func TestInDefaultHome(t *testing.T) {
-	address := "/ip4/127.0.0.1/tcp/1/p2p/" + p2p.PeerID(testfed.Key("peer").Public()).String()
+	address := "/ip4/127.0.0.1/tcp/1/p2p/" + p2p.PeerID(fsmtest.Key("peer").Public()).String()
 	for _, running := range []int{0, 1, homesMax - 1, homesMax} {
 		tried := map[string]bool{}
 		err := InDefaultHome("root", Config{Addresses: []string{address}}, func(dir string) error {
@@ -200,7 +202,7 @@ func TestAFolderWithOtherFilesIsLeftAlone(t *testing.T) {
 }
 
 func FuzzToken(f *testing.F) {
-	f.Add(FormatToken(testfed.Key("token")))
+	f.Add(FormatToken(fsmtest.Key("token")))
 	f.Add(tokenPrefix)
 	f.Fuzz(func(t *testing.T, text string) {
 		if token, err := ParseToken(text); err == nil && FormatToken(token) != text {

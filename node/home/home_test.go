@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testagent"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestHomesThatAreRefused damages one thing in a home at a time.
@@ -22,20 +22,20 @@ func TestHomesThatAreRefused(t *testing.T) {
 		"newer home":                  {func(dir string) error { return write(dir, FileNode, `{"v":2}`) }, "use a newer bizra"},
 		"no node key":                 {func(dir string) error { return os.Remove(filepath.Join(dir, FileNodeKey)) }, FileNodeKey},
 		"key others can read":         {func(dir string) error { return os.Chmod(filepath.Join(dir, FileNodeKey), 0o644) }, "chmod 600"},
-		"node key in an agent":        {func(dir string) error { return write(dir, FileNodeKey, testagent.PublicLine(testfed.Key("a-0"))) }, "must be a private key"},
-		"another log key in an agent": {func(dir string) error { return write(dir, FileLogKey, testagent.PublicLine(testfed.Key("other"))) }, "is not the key of region"},
+		"node key in an agent":        {func(dir string) error { return write(dir, FileNodeKey, testagent.PublicLine(fsmtest.Key("a-0"))) }, "must be a private key"},
+		"another log key in an agent": {func(dir string) error { return write(dir, FileLogKey, testagent.PublicLine(fsmtest.Key("other"))) }, "is not the key of region"},
 		"empty node key":              {func(dir string) error { return write(dir, FileNodeKey, "") }, "restore it from a copy"},
 		"document of zeros":           {func(dir string) error { return write(dir, FileDocument, "\x00\x00\x00") }, "restore it from a copy"},
 		"no document":                 {func(dir string) error { return os.Remove(filepath.Join(dir, FileDocument)) }, "copy it from another node"},
 		"broken document":             {func(dir string) error { return write(dir, FileDocument, `{`) }, FileDocument},
 		"another region":              {func(dir string) error { return write(dir, FileNode, `{"v":1,"name":"x","region":"zz","role":"voter"}`) }, `no region "zz"`},
 		"another log key": {func(dir string) error {
-			return errors.Join(os.Remove(filepath.Join(dir, FileLogKey)), testfed.Key("other").Save(filepath.Join(dir, FileLogKey)))
+			return errors.Join(os.Remove(filepath.Join(dir, FileLogKey)), fsmtest.Key("other").Save(filepath.Join(dir, FileLogKey)))
 		}, "is not the key of region"},
 		"no cosign key": {func(dir string) error { return os.Remove(filepath.Join(dir, FileCosignKey)) }, "a voter needs"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := testfed.New(1, 1).Home(t, "a", 0)
+			dir := fsmtest.New(1, 1).Home(t, "a", 0)
 			if err := c.damage(dir); err != nil {
 				t.Fatal(err)
 			}
@@ -53,14 +53,14 @@ func write(dir, name, text string) error {
 
 // A home stores the earlier documents, and finds them by their digests.
 func TestHomeKeepsPastDocuments(t *testing.T) {
-	fed := testfed.New(1, 1)
+	fed := fsmtest.New(1, 1)
 	dir := fed.Home(t, "a", 0)
 	h, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	first := fed.Document.Digest()
-	second := fed.Next(testfed.Stricter)
+	second := fed.Next(fsmtest.Stricter)
 	third := second.Next(func(*federation.Document) {})
 	for _, d := range []*federation.Document{second.Document, third.Document, third.Document} {
 		if err := h.SaveDocument(d); err != nil {
@@ -89,7 +89,7 @@ func TestHomeKeepsPastDocuments(t *testing.T) {
 // The name of a region must not work as a path, even with dots.
 func TestMirrorsStayInTheirFolder(t *testing.T) {
 	for _, region := range []string{".", "..", "...", "eu"} {
-		if got := filepath.Dir(MirrorFolder(testfed.New(1, 1).Document, region)); got != FolderMirrors {
+		if got := filepath.Dir(MirrorFolder(fsmtest.New(1, 1).Document, region)); got != FolderMirrors {
 			t.Errorf("the copy of %q is in %q", region, got)
 		}
 	}

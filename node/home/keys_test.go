@@ -11,16 +11,16 @@ import (
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestFillHomeCopiesNewKeys: a copy of a home from a mounted secret has the region's present keys.
 func TestFillHomeCopiesNewKeys(t *testing.T) {
-	fed := testfed.New(1, 1)
+	fed := fsmtest.New(1, 1)
 	from, dir := fed.Home(t, "a", 0), t.TempDir()
 	next := fed.Document.Next()
-	log, cosign := testfed.Key("new-log"), testfed.Key("new-cosign")
+	log, cosign := fsmtest.Key("new-log"), fsmtest.Key("new-cosign")
 	next.SetKeys(&next.Regions[0], log.Public(), cosign.Public())
 	for name, k := range map[string]*pci.PrivateKey{FileLogKey: log, FileCosignKey: cosign} {
 		if err := k.Save(filepath.Join(from, KeyFile(name, 2))); err != nil {
@@ -46,7 +46,7 @@ func TestFillHomeCopiesNewKeys(t *testing.T) {
 
 // TestFillHomeOfARegionThatJoined does the same for a region whose first keys have a number, as `bizra federation extend` creates them.
 func TestFillHomeOfARegionThatJoined(t *testing.T) {
-	fed := testfed.New(2, 1, testfed.Later(2), func(d *federation.Document) { d.Regions[0].Generation = 2 })
+	fed := fsmtest.New(2, 1, fsmtest.Later(2), func(d *federation.Document) { d.Regions[0].Generation = 2 })
 	from, dir := fed.Home(t, "a", 0), t.TempDir()
 	for _, name := range []string{FileLogKey, FileCosignKey} {
 		if err := os.Rename(filepath.Join(from, name), filepath.Join(from, KeyFile(name, 2))); err != nil {
@@ -67,7 +67,7 @@ func TestFillHomeOfARegionThatJoined(t *testing.T) {
 // TestLostRegionKeys: a region whose keys are lost still adopts the document that gives it new ones. A wrong key file is not replaced, and the error
 // names it.
 func TestLostRegionKeys(t *testing.T) {
-	fed := testfed.New(2, 1)
+	fed := fsmtest.New(2, 1)
 	dir := fed.Home(t, "a", 0)
 	h, err := Open(dir)
 	if err != nil {
@@ -89,7 +89,7 @@ func TestLostRegionKeys(t *testing.T) {
 	if err := f.Sign(&fsm.DocumentStep{Step: fsm.StepSignCommit, Version: 2, Round: 1}, cosignKey); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("vote without keys: %v", err)
 	}
-	if err := testfed.Key("wrong").Save(path); err != nil {
+	if err := fsmtest.Key("wrong").Save(path); err != nil {
 		t.Fatal(err)
 	}
 	if err := h.SaveRegionKeys(fed.Document, voters.RegionKeys{Log: fed.LogKeys["a"], Cosign: fed.Cosign["a"]}); err == nil || !strings.Contains(err.Error(), path+" has another key") {

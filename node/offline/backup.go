@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/backup"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/storage/backup"
 )
 
 // RestoreOrSalvage is [Restore]. If the backup is damaged, it calls damaged, and tries again with only the entries, the documents and the

@@ -11,17 +11,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestFsckChangesNothing: operators often run fsck as root. The node could not read files that root creates in its home.
 //
 //test:e2e
 func TestFsckChangesNothing(t *testing.T) {
-	dir := testfed.New(1, 1).Home(t, "a", 0)
+	dir := fsmtest.New(1, 1).Home(t, "a", 0)
 	n, err := node.Start(t.Context(), node.Config{Home: dir})
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func contents(t *testing.T, dir string) map[string]string {
 func TestFsckOfAMirrorBeforeJoining(t *testing.T) {
 	dir := t.TempDir()
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, home.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"member"}`), 0o600),
-		testfed.Key("member").Save(filepath.Join(dir, home.FileNodeKey))); err != nil {
+		fsmtest.Key("member").Save(filepath.Join(dir, home.FileNodeKey))); err != nil {
 		t.Fatal(err)
 	}
 	_, err := FsckMirror(t.Context(), dir, "b", t.TempDir(), func(string, int64, int64) {})

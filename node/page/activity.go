@@ -12,8 +12,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // activityPage is the log. If the address names a call, the page shows it beside the log.
@@ -31,16 +32,16 @@ type activityPage struct {
 type row struct {
 	*client.Call
 	Time, Link string
-	OtherTime  string // see [words.OtherTime]
+	OtherTime  string // see [describe.OtherTime]
 	Chosen     bool
 	Chips      []chip
 }
 
 func (q *request) row(c *client.Call, f *filter) row {
-	return row{Call: c, Time: q.clock(c.At), OtherTime: words.OtherTime(c, q.clock), Link: f.with("/activity/"+c.ID, "", ""), Chips: chipsOf(c)}
+	return row{Call: c, Time: q.clock(c.At), OtherTime: describe.OtherTime(c, q.clock), Link: f.with("/activity/"+c.ID, "", ""), Chips: chipsOf(c)}
 }
 
-func (r row) AgentName() string { return words.Agent(r.Call) }
+func (r row) AgentName() string { return describe.Agent(r.Call) }
 
 // ShortFolder returns the last two parts of the folder's path.
 func (r row) ShortFolder() string {
@@ -68,7 +69,7 @@ func (r row) unsaid() []chip {
 	if !r.byRule() {
 		return r.Chips
 	}
-	return slices.DeleteFunc(slices.Clone(r.Chips), func(c chip) bool { return c.Text == words.Effect(*r.Main) || r.Main.Labels.Has(c.Text) })
+	return slices.DeleteFunc(slices.Clone(r.Chips), func(c chip) bool { return c.Text == describe.Effect(*r.Main) || r.Main.Labels.Has(c.Text) })
 }
 
 // Few returns the most severe effects. The log has no room for the others.
@@ -86,7 +87,7 @@ func (r row) Verdict() string {
 	if r.Changed {
 		return "Log changed"
 	}
-	return words.Capital(words.DecisionOf(r.Call))
+	return format.Capital(describe.DecisionOf(r.Call))
 }
 
 // byRule reports whether the call was stopped, or waits, because of its main effect.
@@ -96,9 +97,9 @@ func (r row) byRule() bool { return r.Main != nil && r.Class() != "" && r.Gate =
 func (r row) Why() string {
 	switch {
 	case r.byRule():
-		return words.Would(*r.Main)
+		return describe.Would(*r.Main)
 	case r.Gate != "":
-		return words.Reason(r.Gate, r.Message)
+		return describe.Reason(r.Gate, r.Message)
 	}
 	return ""
 }
@@ -185,7 +186,7 @@ func chipsOf(c *client.Call) []chip {
 		}
 	}
 	if c.Main != nil {
-		add(words.Effect(*c.Main), class)
+		add(describe.Effect(*c.Main), class)
 	}
 	for _, e := range effects {
 		for _, label := range e.Labels.Names() {
@@ -193,7 +194,7 @@ func chipsOf(c *client.Call) []chip {
 		}
 	}
 	for _, e := range effects {
-		add(words.Effect(e), "")
+		add(describe.Effect(e), "")
 	}
 	return chips
 }
@@ -230,7 +231,7 @@ func (s *sums) say(f *filter, period string) *summary {
 	if s.all == 0 {
 		return &summary{Lead: "No agent has made a call " + period + "."}
 	}
-	say := &summary{Lead: words.Number(int64(len(s.agents))) + plural(len(s.agents), " agent", " agents") + " made " + number(s.all) + plural(int(s.all), " call ", " calls ") + period + "."}
+	say := &summary{Lead: format.Number(int64(len(s.agents))) + plural(len(s.agents), " agent", " agents") + " made " + number(s.all) + plural(int(s.all), " call ", " calls ") + period + "."}
 	add := func(n int64, class, one, many, name, value string) {
 		if n > 0 {
 			only := filter{values: url.Values{"since": {cmp.Or(f.values.Get("since"), "today")}}}
@@ -292,7 +293,7 @@ func (h *Handler) sayWho(q *request, f *filter) (*summary, error) {
 	for _, a := range agents {
 		calls += a.Calls
 	}
-	say := &summary{Lead: words.Number(int64(len(agents))) + plural(len(agents), " agent", " agents") + " made " + number(calls) + " such " + plural(int(calls), "call", "calls") + period + ":"}
+	say := &summary{Lead: format.Number(int64(len(agents))) + plural(len(agents), " agent", " agents") + " made " + number(calls) + " such " + plural(int(calls), "call", "calls") + period + ":"}
 	for _, a := range agents[:min(len(agents), namedMax)] {
 		text := a.AgentID
 		if len(agents) > 1 {
@@ -318,7 +319,7 @@ func (s *sums) facets(f *filter) []facet {
 	effects := []choice{{Text: "Any effect"}, {Text: "reads", Link: "read"}, {Text: "changes", Link: "write"}, {Text: "runs", Link: "run"}, {Text: "sends", Link: "send"}, {Text: "deletes", Link: "delete"}}
 	return []facet{
 		f.periods("/activity"),
-		f.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string { return words.Capital(words.Decision(d)) })...),
+		f.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string { return format.Capital(describe.Decision(d)) })...),
 		f.facet("/activity", "agent", "Agent", counted("Any agent", s.agents, same)...),
 		f.facet("/activity", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),
 	}

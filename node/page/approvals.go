@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // Approvals manages the calls of this machine that wait for a person.
@@ -103,7 +104,7 @@ func (h *Handler) approvalsContent(q *request, id, digest, step, fault string) (
 		switch {
 		case w.ID != id || w.Approved || w.Warning != "" && step != "deny":
 		case digest != "" && digest != w.Digest:
-			p.Fault = words.Capital(ErrChanged.Error()) + "."
+			p.Fault = format.Capital(ErrChanged.Error()) + "."
 		default:
 			a.Step, a.Fault, p.Fault = step, fault, ""
 		}
@@ -119,7 +120,7 @@ func (h *Handler) approvalsContent(q *request, id, digest, step, fault string) (
 	case 1:
 		p.Lead, p.Text = "One call waits for a person.", "It has not run. The agent continues with other work, and may repeat the call after you approve it."
 	default:
-		p.Lead, p.Text = words.Number(int64(n))+" calls wait for a person.", "They have not run. The agents continue with other work, and may repeat a call after you approve it."
+		p.Lead, p.Text = format.Number(int64(n))+" calls wait for a person.", "They have not run. The agents continue with other work, and may repeat a call after you approve it."
 	}
 	return c, nil
 }
@@ -139,7 +140,7 @@ func (h *Handler) elsewhere(q *request, p *approvalsPage) error {
 		p.Elsewhere = append(p.Elsewhere, q.row(c, &filter{}))
 	}
 	if n := len(p.Elsewhere); n > 0 {
-		p.Lead = words.Number(int64(n)) + plural(n, " call waits", " calls wait") + " for a person."
+		p.Lead = format.Number(int64(n)) + plural(n, " call waits", " calls wait") + " for a person."
 		p.Text = "A call is approved on the machine that has its command: run `bizra open` there, or `bizra approvals`."
 	}
 	return nil
@@ -160,17 +161,17 @@ func newAsk(q *request, w Waiting) ask {
 		}
 	}
 	if len(w.Effects) > 0 {
-		a.Title = words.Capital(words.To(slices.MinFunc(w.Effects, effect.BySeverity)))
+		a.Title = format.Capital(describe.To(slices.MinFunc(w.Effects, effect.BySeverity)))
 	}
 	for _, e := range w.Effects {
-		t := touch{Text: words.Capital(words.To(effect.Effect{Does: e.Does, What: e.What, Where: e.Where, Whole: e.Whole})), Note: e.Labels.String()}
+		t := touch{Text: format.Capital(describe.To(effect.Effect{Does: e.Does, What: e.What, Where: e.Where, Whole: e.Whole})), Note: e.Labels.String()}
 		if e.Does == "delete" && e.Lost {
 			t.Note, t.Class, a.Final = "cannot be undone", "wait", true
 		}
 		a.Touches = append(a.Touches, t)
 	}
 	left := w.Ends.Sub(q.now)
-	a.Left = words.Duration(max(left, 0))
+	a.Left = format.Duration(max(left, 0))
 	if whole := w.Ends.Sub(w.At); whole > 0 {
 		a.LeftPercent = int(100 * left / whole)
 	}
@@ -222,7 +223,7 @@ func (h *Handler) decide(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h.serve(w, r, func(q *request) (*content, error) {
-		c, err2 := h.approvalsContent(q, id, digest, step, words.Capital(err.Error())+".")
+		c, err2 := h.approvalsContent(q, id, digest, step, format.Capital(err.Error())+".")
 		if err2 == nil {
 			c.status = http.StatusUnprocessableEntity
 		}

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 type callDetail struct {
@@ -31,10 +31,10 @@ func (h *Handler) call(q *request, id string, f *filter) (*callDetail, error) {
 	one := []client.Call{*c}
 	h.cfg.Region.AddCommands(q.Context(), one, q.token)
 	c = &one[0]
-	d := &callDetail{row: q.row(c, f), Back: f.with("/activity", "", ""), Story: words.Story(c)}
+	d := &callDetail{row: q.row(c, f), Back: f.with("/activity", "", ""), Story: describe.Story(c)}
 	d.Pieces = piecesOf(c.Command, c.Part)
 	if d.Where = c.Folder; c.Host != "" {
-		d.Where = strings.TrimPrefix(c.Folder+" on "+words.Machine(c), " ")
+		d.Where = strings.TrimPrefix(c.Folder+" on "+describe.Machine(c), " ")
 	}
 	if c.Decision == client.CallWaiting && c.Approve != "" {
 		d.ApproveCommand = "bizra approve " + c.Approve

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 const (
@@ -55,7 +55,7 @@ func (p *networkPage) Upright() bool {
 func (p *networkPage) Ring() (discs []disc) {
 	others := float64(len(p.Rows) - 1)
 	for i, r := range p.Rows {
-		d, turn := disc{regionRow: r, Name: words.Clip(r.Region, 12), R: 29, Dot: 4.5}, float64(i)-0.5
+		d, turn := disc{regionRow: r, Name: format.Clip(r.Region, 12), R: 29, Dot: 4.5}, float64(i)-0.5
 		switch {
 		case i == 0:
 			d.R = 42

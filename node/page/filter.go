@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -37,15 +37,17 @@ func newFilter(values url.Values, now time.Time, names ...string) (*filter, erro
 	}
 	f.shorthand(names)
 	get := f.values.Get
-	f.query = client.ActivityQuery{Agent: get("agent"), Person: get("person"), Decision: get("decision"), Effect: get("effect"), By: get("by"), Tool: get("tool"),
-		Session: get("session"), Text: get("text"), Limit: rowsMax}
+	f.query = client.ActivityQuery{
+		Agent: get("agent"), Person: get("person"), Decision: get("decision"), Effect: get("effect"), By: get("by"), Tool: get("tool"),
+		Session: get("session"), Text: get("text"), Limit: rowsMax,
+	}
 	if d := get("decision"); d != "" && !slices.Contains(client.CallDecisions(), d) {
 		return nil, filterError{fmt.Errorf("there is no decision %.40q: known are %s", d, strings.Join(client.CallDecisions(), ", "))}
 	}
 	for name, at := range map[string]*time.Time{"since": &f.query.Since, "until": &f.query.Until} {
 		if text := get(name); text != "" {
 			var err error
-			if *at, err = words.ParseTime(text, now); err != nil {
+			if *at, err = format.ParseTime(text, now); err != nil {
 				return nil, filterError{err}
 			}
 		}
@@ -109,7 +111,7 @@ func (f *filter) command(flags string) string {
 	parts := []string{"bizra log"}
 	for _, name := range filterNames() {
 		if v := f.values.Get(name); v != "" {
-			parts = append(parts, "--"+name+" "+words.Shell(v))
+			parts = append(parts, "--"+name+" "+format.Shell(v))
 		}
 	}
 	parts = append(parts, fmt.Sprintf("-n %d", rowsMax))
@@ -122,7 +124,7 @@ func (f *filter) command(flags string) string {
 // period returns the times between which a page counts. Without a filter, it counts today.
 func (f *filter) period(now time.Time) (since, until time.Time) {
 	if since = f.query.Since; since.IsZero() {
-		since, _ = words.ParseTime("today", now) // cannot fail
+		since, _ = format.ParseTime("today", now) // cannot fail
 	}
 	return since, cmp.Or(f.query.Until, now)
 }

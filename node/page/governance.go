@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node/page/look"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -45,10 +45,10 @@ func sum(days []int64) (n int64) {
 }
 
 // Trend returns the chart of all days.
-func (s series) Trend() look.Chart {
-	c := look.Chart{Label: fmt.Sprintf("%d in the past seven days, %d in the week before", s.Week(), s.Before())}
+func (s series) Trend() theme.Chart {
+	c := theme.Chart{Label: fmt.Sprintf("%d in the past seven days, %d in the week before", s.Week(), s.Before())}
 	for day, calls := range s {
-		c.Points = append(c.Points, look.Point{X: float64(day), Y: float64(calls)})
+		c.Points = append(c.Points, theme.Point{X: float64(day), Y: float64(calls)})
 	}
 	return c
 }
@@ -139,7 +139,7 @@ func (h *Handler) governance(q *request) (*content, error) {
 
 // count reads the calls of two weeks and the scores of one.
 func (p *governancePage) count(q *request, rules, agents tallies) error {
-	today, err := words.ParseTime("today", q.now)
+	today, err := format.ParseTime("today", q.now)
 	if err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ type score struct {
 	Name, Detail string
 	Claim        bool // the value comes from what agents claim
 	Value        float64
-	Trend        look.Chart
+	Trend        theme.Chart
 }
 
 func scoresOf(hours []client.AverageScores) []score {
@@ -227,7 +227,7 @@ func scoresOf(hours []client.AverageScores) []score {
 		for i, v := range []float64{h.Composite, h.Fidelity, h.Accountability, h.Transparency, h.Ethics, h.Belief, h.SNR} {
 			s := &scores[i]
 			s.Value += (v - s.Value) * float64(h.Steps) / float64(max(steps, 1))
-			s.Trend = look.Chart{Label: s.Name + " by hour, from 0 to 1", Max: 1, Points: append(s.Trend.Points, look.Point{X: float64(at.Unix()), Y: v})}
+			s.Trend = theme.Chart{Label: s.Name + " by hour, from 0 to 1", Max: 1, Points: append(s.Trend.Points, theme.Point{X: float64(at.Unix()), Y: v})}
 		}
 	}
 	return scores

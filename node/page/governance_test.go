@@ -14,17 +14,17 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/storage/activity"
 )
 
 // regionSite starts a region, and serves its pages.
-func regionSite(t *testing.T, change ...func(*federation.Document)) (*site, *testnode.Node, *client.Client) {
+func regionSite(t *testing.T, change ...func(*federation.Document)) (*site, *nodetest.Node, *client.Client) {
 	t.Helper()
-	n, err := testnode.Start(t.Context(), change...)
+	n, err := nodetest.Start(t.Context(), change...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,8 +67,10 @@ func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
 		t.Fatal(err)
 	}
 	do := func(command string, e effect.Effect) error {
-		_, err := session.Do(t.Context(), client.Action{Operation: "use_bash", Type: "execute", Description: "Tidies up.", Input: map[string]any{"command": command},
-			Effects: []effect.Effect{e}}, func(context.Context) error { return nil })
+		_, err := session.Do(t.Context(), client.Action{
+			Operation: "use_bash", Type: "execute", Description: "Tidies up.", Input: map[string]any{"command": command},
+			Effects: []effect.Effect{e},
+		}, func(context.Context) error { return nil })
 		return err
 	}
 	if err := do("go test", runs()); err != nil {
@@ -98,10 +100,18 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 			decision, rule string
 			calls, daysAgo int
 		}{
-			{client.CallAllowed, "", 20, 0}, {client.CallAllowed, "", 9, 10}, {client.CallAllowed, "", 1, 20},
-			{client.CallApproved, "branch", 3, 1}, {client.CallAsked, "branch", 3, 1}, {client.CallStopped, "branch", 2, 2}, {client.CallWaiting, "branch", 1, 0},
-			{client.CallStopped, "history", 4, 3}, {client.CallObserved, "history", 1, 0}, {client.CallStopped, "effects-missing", 1, 0},
-			{client.CallStopped, "fate-below-min", 1, 10}, {client.CallStopped, "gone", 1, 10},
+			{client.CallAllowed, "", 20, 0},
+			{client.CallAllowed, "", 9, 10},
+			{client.CallAllowed, "", 1, 20},
+			{client.CallApproved, "branch", 3, 1},
+			{client.CallAsked, "branch", 3, 1},
+			{client.CallStopped, "branch", 2, 2},
+			{client.CallWaiting, "branch", 1, 0},
+			{client.CallStopped, "history", 4, 3},
+			{client.CallObserved, "history", 1, 0},
+			{client.CallStopped, "effects-missing", 1, 0},
+			{client.CallStopped, "fate-below-min", 1, 10},
+			{client.CallStopped, "gone", 1, 10},
 		} {
 			for range c.calls {
 				if err := w.Add(time.Now().AddDate(0, 0, -c.daysAgo), &activity.Row{Call: client.Call{AgentID: "ada", Decision: c.decision, Rule: c.rule}}); err != nil {

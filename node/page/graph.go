@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 // graph draws steps in rows and lanes, which are also the units of its coordinates. The template "graph" stretches it over the rows beside it.
@@ -100,8 +100,10 @@ func (q *request) around(c *client.Call, f *filter) (*nearCalls, error) {
 	}
 	for i := range calls {
 		is := &calls[i]
-		s := nearCall{Text: cmp.Or(is.Command, effectOf(is), is.Tool), Link: f.with("/activity/"+is.ID, "", ""), Time: q.clock(is.At), Here: is.ID == c.ID,
-			Class: decisionClass(is.Decision), Note: map[string]string{client.CallStopped: "stopped", client.CallWaiting: "waits", client.CallAsked: "asked"}[is.Decision]}
+		s := nearCall{
+			Text: cmp.Or(is.Command, effectOf(is), is.Tool), Link: f.with("/activity/"+is.ID, "", ""), Time: q.clock(is.At), Here: is.ID == c.ID,
+			Class: decisionClass(is.Decision), Note: map[string]string{client.CallStopped: "stopped", client.CallWaiting: "waits", client.CallAsked: "asked"}[is.Decision],
+		}
 		lane, parent := 0, last[is.Subagent]
 		if is.Subagent != "" {
 			lane, s.Note = 1, cmp.Or(s.Note, "helper")
@@ -129,5 +131,5 @@ func effectOf(c *client.Call) string {
 	if c.Main == nil {
 		return ""
 	}
-	return words.Effect(*c.Main)
+	return describe.Effect(*c.Main)
 }

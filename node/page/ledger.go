@@ -9,8 +9,9 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 const (
@@ -49,9 +50,9 @@ type entryRow struct {
 // Why returns the second line of a refused entry.
 func (r entryRow) Why() string {
 	if r.Gate == client.GateRules && r.Receipt.Ruling != nil {
-		return "Rule " + r.Receipt.Ruling.Rule + ": would " + words.To(r.Receipt.Ruling.Effect)
+		return "Rule " + r.Receipt.Ruling.Rule + ": would " + describe.To(r.Receipt.Ruling.Effect)
 	}
-	return words.Reason(r.Gate, r.Receipt.Message)
+	return describe.Reason(r.Gate, r.Receipt.Message)
 }
 
 // Verb says that the agent did something, or only wanted to.
@@ -79,8 +80,10 @@ func (h *Handler) ledger(q *request) (*content, error) {
 		c.title = "Entry " + number(p.Entry.Index)
 	}
 	get := f.values.Get
-	list, err := h.cfg.Region.Entries(q.Context(), client.EntryQuery{Since: f.query.Since, Until: f.query.Until, Before: f.query.Before, Outcome: get("outcome"),
-		Gate: client.Gate(get("gate")), Agent: get("agent"), Action: get("action"), Session: get("session"), Search: strings.ReplaceAll(get("text"), ",", ""), Limit: rowsMax}, q.token)
+	list, err := h.cfg.Region.Entries(q.Context(), client.EntryQuery{
+		Since: f.query.Since, Until: f.query.Until, Before: f.query.Before, Outcome: get("outcome"),
+		Gate: client.Gate(get("gate")), Agent: get("agent"), Action: get("action"), Session: get("session"), Search: strings.ReplaceAll(get("text"), ",", ""), Limit: rowsMax,
+	}, q.token)
 	if err := cmp.Or(err, q.state.err); err != nil {
 		return nil, err
 	}
@@ -96,9 +99,11 @@ func (h *Handler) ledger(q *request) (*content, error) {
 	if list.Next != 0 {
 		p.Older = f.with(p.Path, "before", strconv.FormatInt(list.Next, 10))
 	}
-	p.Facets = []facet{f.periods(p.Path),
+	p.Facets = []facet{
+		f.periods(p.Path),
 		f.facet(p.Path, "outcome", "Outcome", choice{Text: "Any outcome"}, choice{Text: "Accepted", Link: client.OutcomeAccepted}, choice{Text: "Refused", Link: client.OutcomeRefused}),
-		f.facet(p.Path, "agent", "Agent", choicesOf("Any agent", agents)...), f.facet(p.Path, "action", "Action", choicesOf("Any action", actions)...)}
+		f.facet(p.Path, "agent", "Agent", choicesOf("Any agent", agents)...), f.facet(p.Path, "action", "Action", choicesOf("Any action", actions)...),
+	}
 	if len(p.Rows) > 0 && !f.selective() {
 		h.addSeals(q, p.Rows)
 	}
@@ -184,7 +189,7 @@ func (c *certificate) Who() string {
 	case n == 1:
 		return "Region " + c.Signers[0]
 	case n > 1 && n <= signersNamedMax:
-		return "Regions " + words.List(c.Signers)
+		return "Regions " + format.List(c.Signers)
 	}
 	return fmt.Sprint(len(c.Signers), " regions")
 }
@@ -216,7 +221,7 @@ type entryDetail struct {
 // passage is what happened to a proof at one gate.
 type passage struct {
 	client.Gate
-	Found         words.Finding
+	Found         describe.Finding
 	Stop, Reached bool
 }
 
@@ -249,12 +254,12 @@ func (h *Handler) entry(q *request, id string, f *filter) (*entryDetail, error) 
 	if r == nil {
 		return d, nil
 	}
-	d.Advice, d.Product = words.Advice(r), r.Fate != nil && words.IsProduct(r.Fate)
+	d.Advice, d.Product = describe.Advice(r), r.Fate != nil && describe.IsProduct(r.Fate)
 	stopped := false
 	for _, g := range gatesOf(e.Action) {
 		// A session checks who may move it before the gates that lead to FATE.
 		early := e.Gate == client.GateStep && r.Fate == nil && (g == client.GateRules || g == client.GateNTU || g == client.GateFATE)
-		d.Way = append(d.Way, passage{Gate: g, Found: words.Found(e, g), Stop: g == e.Gate, Reached: !stopped && !early})
+		d.Way = append(d.Way, passage{Gate: g, Found: describe.Found(e, g), Stop: g == e.Gate, Reached: !stopped && !early})
 		stopped = stopped || g == e.Gate
 	}
 	return d, nil

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -27,9 +27,9 @@ func readable(text string) string {
 }
 
 // ledgerSite serves a new region. Entry 1 opens a session, FATE refuses entry 2, a rule refuses entry 3, and entry 4 is accepted.
-func ledgerSite(t *testing.T) (*site, *testnode.Node) {
+func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
 	t.Helper()
-	n, err := testnode.Start(t.Context())
+	n, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,8 +75,10 @@ func TestLedger(t *testing.T) {
 		"/ledger?since=2h": {"in the past 2 hours. 2 were refused.", "Rules 1 refused", "FATE 1 refused", "FATE: to pass, data.operation_type", "would delete all data", "signed all entries up to"},
 		"/ledger/0":        {"Recorded", "began its ledger", "passed no gates"},
 		"/ledger/1":        {"ada opened session s1.", "the session is in state init"},
-		"/ledger/2": {"Refused by FATE", "ada wanted to move session s1 through active to computing, for mistyped.", "To make it pass", "may claimed: run",
-			"Refused here: 0.00 is below 0.95.", "claimed: 0.95 Ethics", "Session step not reached"},
+		"/ledger/2": {
+			"Refused by FATE", "ada wanted to move session s1 through active to computing, for mistyped.", "To make it pass", "may claimed: run",
+			"Refused here: 0.00 is below 0.95.", "claimed: 0.95 Ethics", "Session step not reached",
+		},
 		"/ledger/3": {"Refused by Rules", "matches claimed: delete all data", "FATE not reached"},
 		"/ledger/4": {"ada moved session s1", "Its description: “<script>", "FATE passed 0.95 reaches 0.95", "Budget tier passed tier", "Signed by", "bizra verify entry-4.json"},
 		"/activity": {"FATE: to pass, data.operation_type"},
@@ -94,8 +96,10 @@ func TestLedger(t *testing.T) {
 	if text := s.get("/ledger", http.StatusOK); strings.Contains(text, ">Attested<") || !strings.Contains(text, ">Committed<") {
 		t.Errorf("the entries of a region that is alone are not just committed: %s", readable(text))
 	}
-	for query, want := range map[string][]string{"outcome=refused": {"3", "2"}, "gate=fate": {"2"}, "text=gate:rules": {"3"}, "text=3": {"3"}, "action=session.open": {"1"},
-		"text=s1&before=3": {"2", "1"}, "agent=nobody": nil} {
+	for query, want := range map[string][]string{
+		"outcome=refused": {"3", "2"}, "gate=fate": {"2"}, "text=gate:rules": {"3"}, "text=3": {"3"}, "action=session.open": {"1"},
+		"text=s1&before=3": {"2", "1"}, "agent=nobody": nil,
+	} {
 		if ids, _ := rowsOf(s.get("/ledger?"+query, http.StatusOK)); !slices.Equal(ids, want) {
 			t.Errorf("%s selects the entries %v, want %v", query, ids, want)
 		}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node/page/look"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -32,7 +32,7 @@ type marketPage struct {
 }
 
 type giniChart struct {
-	look.Chart
+	theme.Chart
 	Title, Text string
 }
 
@@ -59,12 +59,12 @@ func (h *Handler) market(q *request) (*content, error) {
 		return nil, err
 	}
 	if p.Refused, err = region.Entries(ctx, client.EntryQuery{Gate: client.GateGini, Limit: refusedRows}, q.token); err != nil {
-		p.Fault = words.Capital(reasonOf(err))
+		p.Fault = format.Capital(reasonOf(err))
 	}
-	var hour, settled []look.Point
+	var hour, settled []theme.Point
 	for _, s := range network.Samples {
 		if s.Gini != nil {
-			hour = append(hour, look.Point{X: float64(s.Time), Y: *s.Gini})
+			hour = append(hour, theme.Point{X: float64(s.Time), Y: *s.Gini})
 		}
 	}
 	for _, e := range slices.Backward(p.Epochs.Epochs) {
@@ -75,27 +75,29 @@ func (h *Handler) market(q *request) (*content, error) {
 	return c, nil
 }
 
-func giniAt(at time.Time, ppm int64) look.Point {
-	return look.Point{X: float64(at.UnixMilli()), Y: float64(ppm) / millionths}
+func giniAt(at time.Time, ppm int64) theme.Point {
+	return theme.Point{X: float64(at.UnixMilli()), Y: float64(ppm) / millionths}
 }
 
 // chart adds a chart of the Gini coefficient, if there are points. The form is that of the times on its axis.
-func (p *marketPage) chart(title, text, form string, points []look.Point) {
+func (p *marketPage) chart(title, text, form string, points []theme.Point) {
 	if len(points) == 0 {
 		return
 	}
 	first, last, limit := points[0], points[len(points)-1], float64(p.GiniLimit)/millionths
-	c := look.Chart{Points: points, Area: true, Height: 160, Max: 0.5, Limit: &look.Tick{At: limit, Text: fmt.Sprint("limit ", limit)},
-		Label: fmt.Sprintf("%s: from %.3f to %.3f, with a limit of %v", title, first.Y, last.Y, limit)}
-	if slices.ContainsFunc(points, func(point look.Point) bool { return point.Y > c.Max }) {
+	c := theme.Chart{
+		Points: points, Area: true, Height: 160, Max: 0.5, Limit: &theme.Tick{At: limit, Text: fmt.Sprint("limit ", limit)},
+		Label: fmt.Sprintf("%s: from %.3f to %.3f, with a limit of %v", title, first.Y, last.Y, limit),
+	}
+	if slices.ContainsFunc(points, func(point theme.Point) bool { return point.Y > c.Max }) {
 		c.Max = 1
 	}
 	for i := range 6 {
 		y := c.Max * float64(i) / 5
-		c.YTicks = append(c.YTicks, look.Tick{At: y, Text: fmt.Sprintf("%.1f", y)})
+		c.YTicks = append(c.YTicks, theme.Tick{At: y, Text: fmt.Sprintf("%.1f", y)})
 	}
 	for _, x := range slices.Compact([]float64{first.X, (first.X + last.X) / 2, last.X}) {
-		c.XTicks = append(c.XTicks, look.Tick{At: x, Text: time.UnixMilli(int64(x)).In(p.Zone).Format(form)})
+		c.XTicks = append(c.XTicks, theme.Tick{At: x, Text: time.UnixMilli(int64(x)).In(p.Zone).Format(form)})
 	}
 	p.Charts = append(p.Charts, giniChart{c, title, text})
 }

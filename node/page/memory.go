@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -60,7 +60,7 @@ func (h *Handler) forget(w http.ResponseWriter, r *http.Request) {
 	h.serve(w, r, func(q *request) (*content, error) {
 		c, err := h.memory(q)
 		if p, ok := c.data.(*memoryPage); ok {
-			c.status, p.Fault = http.StatusUnprocessableEntity, words.Capital(reasonOf(fault))
+			c.status, p.Fault = http.StatusUnprocessableEntity, format.Capital(reasonOf(fault))
 		}
 		return c, err
 	})

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -45,8 +45,10 @@ type backendRow struct {
 }
 
 func (h *Handler) models(q *request) (_ *content, err error) {
-	p := &modelsPage{request: q, Paged: q.FormValue("after") != "",
-		Tiers: []*tier{{Name: "edge", About: "the agent’s own machine"}, {Name: "local", About: "the team’s server"}, {Name: "pool", About: "a provider, or another node"}}}
+	p := &modelsPage{
+		request: q, Paged: q.FormValue("after") != "",
+		Tiers: []*tier{{Name: "edge", About: "the agent’s own machine"}, {Name: "local", About: "the team’s server"}, {Name: "pool", About: "a provider, or another node"}},
+	}
 	if p.Spending, err = h.cfg.Region.WithToken(q.token).Spending(q.Context(), "", q.FormValue("after"), ownerRows); isClosed(err) {
 		p.Spending = nil
 	} else if err != nil {
@@ -57,14 +59,14 @@ func (h *Handler) models(q *request) (_ *content, err error) {
 	case isClosed(err):
 		p.Closed = cmp.Or(q.logFlags, "--node URL")
 	case err != nil:
-		p.Fault = words.Capital(reasonOf(err))
+		p.Fault = format.Capital(reasonOf(err))
 	default:
 		p.Models = *recorded
 	}
 	var here []Backend
 	if h.cfg.Backends != nil {
 		if here, err = h.cfg.Backends(q.Context()); err != nil {
-			p.Broken = words.Capital(err.Error())
+			p.Broken = format.Capital(err.Error())
 		}
 	}
 	for _, t := range p.Tiers {

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node/page/look"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -38,7 +38,7 @@ type networkPage struct {
 // figure is a number with its last hour.
 type figure struct {
 	Name, Value, Note string
-	look.Chart
+	theme.Chart
 }
 
 type regionRow struct {
@@ -95,7 +95,7 @@ func (s *regionView) regionRow(n client.NetworkRegion) *regionRow {
 		r.Members = max(0, n.Alive-n.VotersAlive)
 	}
 	if n.Time != 0 {
-		r.Age = words.Duration(max(0, s.at.Sub(n.Time.Time())))
+		r.Age = format.Duration(max(0, s.at.Sub(n.Time.Time())))
 	}
 	o := &client.RegionStatus{Evidence: n.Region == s.Region && s.Attestation.Evidence}
 	if i := slices.IndexFunc(s.Regions, func(o client.RegionStatus) bool { return o.Region == n.Region }); i >= 0 {
@@ -135,7 +135,7 @@ func (p *networkPage) addVoters(peers []client.Peer) {
 			r.setSkew(v.ClockMillis)
 		}
 		if v.FreeBytes > 0 {
-			r.Disk, r.DiskLow = words.Bytes(v.FreeBytes), p.Disk != nil && v.FreeBytes < diskLowTimes*p.Disk.MinBytes
+			r.Disk, r.DiskLow = format.Bytes(v.FreeBytes), p.Disk != nil && v.FreeBytes < diskLowTimes*p.Disk.MinBytes
 		}
 		switch {
 		case v.Suffrage != client.RoleVoter:
@@ -206,15 +206,15 @@ func millis(ms float64) string {
 	case ms < 1000:
 		return fmt.Sprintf("%.0f ms", ms)
 	}
-	return words.Duration(time.Duration(ms * float64(time.Millisecond)))
+	return format.Duration(time.Duration(ms * float64(time.Millisecond)))
 }
 
 func (p *networkPage) addFigures(n *client.Network) {
 	add := func(name, value, note string, of func(*client.Sample) (y float64, measured bool)) *figure {
-		f := figure{name, value, note, look.Chart{Label: name + " over the past hour"}}
+		f := figure{name, value, note, theme.Chart{Label: name + " over the past hour"}}
 		for i := range n.Samples {
 			if y, measured := of(&n.Samples[i]); measured {
-				f.Points = append(f.Points, look.Point{X: float64(n.Samples[i].Time), Y: y})
+				f.Points = append(f.Points, theme.Point{X: float64(n.Samples[i].Time), Y: y})
 			}
 		}
 		p.Figures = append(p.Figures, f)
@@ -246,7 +246,7 @@ func (p *networkPage) addFigures(n *client.Network) {
 func (h *Handler) evidence(w http.ResponseWriter, r *http.Request) {
 	e, err := h.cfg.Region.Evidence(r.Context(), r.PathValue("region"))
 	if err != nil {
-		http.Error(w, words.Capital(reasonOf(err)), map[bool]int{true: http.StatusNotFound, false: http.StatusBadGateway}[errors.Is(err, client.ErrNotFound)])
+		http.Error(w, format.Capital(reasonOf(err)), map[bool]int{true: http.StatusNotFound, false: http.StatusBadGateway}[errors.Is(err, client.ErrNotFound)])
 		return
 	}
 	w.Header().Set("Content-Type", client.MediaJSON)

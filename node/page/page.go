@@ -24,9 +24,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node/page/look"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 //go:embed templates static
@@ -82,8 +83,10 @@ type Handler struct {
 
 // Paths returns the patterns for a [http.ServeMux].
 func Paths() []string {
-	return []string{"/{$}", "/activity", "/activity/", "/approvals", "/approvals/", "/memory", "/memory/",
-		"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/verify", "/verify/", "/network", "/network/", "/docs", "/static/"}
+	return []string{
+		"/{$}", "/activity", "/activity/", "/approvals", "/approvals/", "/memory", "/memory/",
+		"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/verify", "/verify/", "/network", "/network/", "/docs", "/static/",
+	}
 }
 
 // New returns a handler.
@@ -141,7 +144,7 @@ func New(cfg Config) (*Handler, error) {
 // load parses the templates. Each page has its own template and all shared ones. The files are part of the program, so an error is a bug.
 func (h *Handler) load() {
 	sum := sha256.New()
-	sum.Write([]byte(look.CSS()))
+	sum.Write([]byte(theme.CSS()))
 	static, _ := fs.Glob(files, "static/*")
 	for _, name := range static {
 		text, _ := files.ReadFile(name)
@@ -149,7 +152,7 @@ func (h *Handler) load() {
 	}
 	h.version = hex.EncodeToString(sum.Sum(nil)[:6])
 	own, _ := fs.Glob(files, "templates/*.html")
-	shared := template.Must(template.New("").Funcs(docsFuncs()).Funcs(template.FuncMap{"prose": prose, "number": number, "capital": words.Capital, "sessionPath": sessionPath, "score": words.Score}).ParseFS(files, "templates/shared/*.html"))
+	shared := template.Must(template.New("").Funcs(docsFuncs()).Funcs(template.FuncMap{"prose": prose, "number": number, "capital": format.Capital, "sessionPath": sessionPath, "score": describe.Score}).ParseFS(files, "templates/shared/*.html"))
 	for _, file := range own {
 		h.pages[strings.TrimSuffix(path.Base(file), ".html")] = template.Must(template.Must(shared.Clone()).ParseFS(files, file))
 	}
@@ -175,7 +178,7 @@ func (h *Handler) static(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "public, max-age=31536000, immutable")
 	}
 	if r.PathValue("file") == "app.css" {
-		http.ServeContent(w, r, "app.css", time.Time{}, strings.NewReader(look.CSS()))
+		http.ServeContent(w, r, "app.css", time.Time{}, strings.NewReader(theme.CSS()))
 		return
 	}
 	http.ServeFileFS(w, r, files, "static/"+r.PathValue("file"))
@@ -224,7 +227,7 @@ func (h *Handler) newRequest(r *http.Request) (*request, error) {
 		return q, nil
 	}
 	if q.logFlags == "" {
-		q.logFlags = "--node " + words.Shell(addressOf(r))
+		q.logFlags = "--node " + format.Shell(addressOf(r))
 	}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") {
@@ -340,10 +343,10 @@ func (h *Handler) failed(r *http.Request, err error) *content {
 	case errors.Is(err, client.ErrNotFound) && r.PathValue("id") != "": // a list is missing only if the node has no index
 		c.status, p.Lead, p.Text = http.StatusNotFound, "There is no such "+one+".", "It may be on the record of another region or machine."
 	case filtered || refusal.Status == http.StatusBadRequest:
-		c.status, p.Lead, p.Text = http.StatusBadRequest, "This address selects no "+many+".", words.Capital(reasonOf(err))
+		c.status, p.Lead, p.Text = http.StatusBadRequest, "This address selects no "+many+".", format.Capital(reasonOf(err))
 	default:
 		h.cfg.Log.Warn("a page could not be made", "path", r.URL.Path, "error", err)
-		c.status, p.Lead, p.Text = http.StatusBadGateway, "This cannot be shown now.", words.Capital(reasonOf(err))
+		c.status, p.Lead, p.Text = http.StatusBadGateway, "This cannot be shown now.", format.Capital(reasonOf(err))
 	}
 	return c
 }

@@ -18,14 +18,14 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/storage/activity"
 )
 
 var (
-	region *testnode.Node
+	region *nodetest.Node
 	sample *activity.Index // two weeks of calls; read-only
 )
 
@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 
 func run(m *testing.M) int {
 	var err error
-	if region, err = testnode.Start(context.Background()); err != nil {
+	if region, err = nodetest.Start(context.Background()); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
@@ -239,8 +239,10 @@ const hostile = "<script>alert(1)</script>\x1b[8m\u202e\" onclick=\"x"
 func TestHostileText(t *testing.T) {
 	s := newSite(t, nil)
 	err := s.index.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Add(time.Now(), &activity.Row{Record: "bad", Call: client.Call{At: time.Now().UTC().Format(time.RFC3339), AgentID: hostile, Agent: hostile, Subagent: hostile, Person: hostile, Host: hostile,
-			Session: hostile, Folder: hostile, Tool: hostile, Command: hostile, Decision: client.CallStopped, Rule: hostile, Message: hostile, Part: "alert", Effects: []effect.Effect{}}})
+		return w.Add(time.Now(), &activity.Row{Record: "bad", Call: client.Call{
+			At: time.Now().UTC().Format(time.RFC3339), AgentID: hostile, Agent: hostile, Subagent: hostile, Person: hostile, Host: hostile,
+			Session: hostile, Folder: hostile, Tool: hostile, Command: hostile, Decision: client.CallStopped, Rule: hostile, Message: hostile, Part: "alert", Effects: []effect.Effect{},
+		}})
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -39,7 +39,7 @@ const (
 // problems lists everything that needs a person, the most urgent first.
 func (h *Handler) problems(q *request) []Problem {
 	if err := q.state.err; err != nil {
-		return []Problem{{now, "The region does not answer", "Agents are still guarded on their machines, and their records wait there. " + words.Capital(reasonOf(err)), h.cfg.Unreachable}}
+		return []Problem{{now, "The region does not answer", "Agents are still guarded on their machines, and their records wait there. " + format.Capital(reasonOf(err)), h.cfg.Unreachable}}
 	}
 	return q.state.problems()
 }
@@ -72,14 +72,14 @@ func (s *regionView) ownProblems() (list []Problem) {
 	if s.Role == client.RoleVoter && s.Raft.Leader == "" {
 		add(now, "No voter leads region "+s.Region, "The region records nothing until most of its voters answer. Agents are still guarded, and their records wait.", "Start the voters that are down.")
 	} else if !s.Ready {
-		add(now, s.Node+" is not ready", words.Capital(s.Reason)+".", "Wait a moment. If this lasts, see its log.")
+		add(now, s.Node+" is not ready", format.Capital(s.Reason)+".", "Wait a moment. If this lasts, see its log.")
 	}
 	if d := s.Disk; d != nil {
 		switch {
 		case d.Low:
-			add(now, "The disk of "+s.Node+" is full", "It has "+words.Bytes(d.FreeBytes)+" left and accepts no records while it leads.", "Make room, or give it a larger disk.")
+			add(now, "The disk of "+s.Node+" is full", "It has "+format.Bytes(d.FreeBytes)+" left and accepts no records while it leads.", "Make room, or give it a larger disk.")
 		case d.MinBytes > 0 && d.FreeBytes < diskLowTimes*d.MinBytes:
-			add(thisWeek, "The disk of "+s.Node+" is filling up", "It has "+words.Bytes(d.FreeBytes)+" left. Below "+words.Bytes(d.MinBytes)+" it accepts no records while it leads.", "Make room, or give it a larger disk.")
+			add(thisWeek, "The disk of "+s.Node+" is filling up", "It has "+format.Bytes(d.FreeBytes)+" left. Below "+format.Bytes(d.MinBytes)+" it accepts no records while it leads.", "Make room, or give it a larger disk.")
 		}
 	}
 	if why := s.Attestation.Unsigned; why != "" {
@@ -97,15 +97,19 @@ func (s *regionView) ownProblems() (list []Problem) {
 // upkeepProblems returns problems of the node's configuration, and what expires soon.
 func (s *regionView) upkeepProblems() (list []Problem) {
 	if s.ReloadFailed {
-		list = append(list, Problem{now, s.Node + " could not reload its configuration", "Tokens, readers and rules that you deleted have ended, but other changes may not be in force.",
-			"See its log, correct the mistake, and reload or restart it."})
+		list = append(list, Problem{
+			now, s.Node + " could not reload its configuration", "Tokens, readers and rules that you deleted have ended, but other changes may not be in force.",
+			"See its log, correct the mistake, and reload or restart it.",
+		})
 	}
 	if s.WordsOnly {
 		list = append(list, Problem{thisWeek, "The embedding endpoint of " + s.Node + " fails", "Memories are found by their words alone.", "Start the endpoint. The node’s log has its error."})
 	}
 	for _, name := range s.Unretired {
-		list = append(list, Problem{thisWeek, name + " no longer votes, but its key is not retired", "Whoever has it reads the ledgers of all regions.",
-			"Run `bizra federation amend federation.json --region " + s.Region + " --retire-node " + name + " --out next.json`, and propose that document."})
+		list = append(list, Problem{
+			thisWeek, name + " no longer votes, but its key is not retired", "Whoever has it reads the ledgers of all regions.",
+			"Run `bizra federation amend federation.json --region " + s.Region + " --retire-node " + name + " --out next.json`, and propose that document.",
+		})
 	}
 	renew := map[string]string{
 		client.ExpiresCertificate: "Replace the file in its option tls-cert. The node uses the new one at once.",
@@ -131,11 +135,15 @@ func (s *regionView) upkeepProblems() (list []Problem) {
 func (s *regionView) twinProblems() (list []Problem) {
 	for _, t := range s.Twins {
 		where := ", at " + t.First + " and at " + t.Second + " (last seen " + t.Seen + ")"
-		p := Problem{now, "Two processes have the key of " + t.Name + where, "One of them runs from a copy of its home. The voters tell the second one to stop, because it started later.",
-			"Stop the copy and delete its home. If nobody made a copy, the key is stolen: replace the node and retire its key."}
+		p := Problem{
+			now, "Two processes have the key of " + t.Name + where, "One of them runs from a copy of its home. The voters tell the second one to stop, because it started later.",
+			"Stop the copy and delete its home. If nobody made a copy, the key is stolen: replace the node and retire its key.",
+		}
 		if t.Kind == client.TwinRegion {
-			p = Problem{now, "Region " + s.Region + " runs twice" + where, "One of the two was recovered or restored. Both take records, and neither gets those of the other.",
-				"Stop the one that should not run. Practise a restore only where the region cannot be reached."}
+			p = Problem{
+				now, "Region " + s.Region + " runs twice" + where, "One of the two was recovered or restored. Both take records, and neither gets those of the other.",
+				"Stop the one that should not run. Practise a restore only where the region cannot be reached.",
+			}
 		}
 		list = append(list, p)
 	}
@@ -175,9 +183,9 @@ func (s *regionView) voterProblems() (list []Problem) {
 
 func offset(d time.Duration) string {
 	if d < 0 {
-		return words.Duration(-d) + " slow"
+		return format.Duration(-d) + " slow"
 	}
-	return words.Duration(d) + " fast"
+	return format.Duration(d) + " fast"
 }
 
 // federationProblems returns problems of other regions.
@@ -205,13 +213,13 @@ func (s *regionView) federationProblems() (list []Problem) {
 		case r.Diverged != "":
 			add(now, "The record of region "+r.Region+" breaks the rules", "This region repeated one of its decisions with another result, and no longer attests its records.", "Ask its operators which version of bizra they run.")
 		case r.Refuses != "":
-			add(now, "Region "+r.Region+" refuses to attest region "+s.Region, words.Capital(strings.TrimSuffix(r.Refuses, "."))+".", "Ask its operators.")
+			add(now, "Region "+r.Region+" refuses to attest region "+s.Region, format.Capital(strings.TrimSuffix(r.Refuses, "."))+".", "Ask its operators.")
 		case r.Blamed != "":
 			add(today, "Most nodes of region "+r.Region+" send a record that cannot be repeated", "This region does not attest it until this ends.", "Ask its operators.")
 		case r.Silent:
 			add(today, "Region "+r.Region+" does not answer", "Until it answers, it attests no calls of this region, and this region attests none of its calls.", "Ask its operators, or check the network.")
 		case behind > behindMax:
-			add(today, "Region "+r.Region+" is "+words.Duration(behind)+" behind", "Its newest calls are not attested here yet.", "If this grows, ask its operators.")
+			add(today, "Region "+r.Region+" is "+format.Duration(behind)+" behind", "Its newest calls are not attested here yet.", "If this grows, ask its operators.")
 		}
 	}
 	quiet := 0

@@ -10,11 +10,11 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -33,7 +33,7 @@ func TestApprovalsOfOtherMachines(t *testing.T) {
 
 // TestProofOfACall downloads the proof of a call from its page, and verifies it offline.
 func TestProofOfACall(t *testing.T) {
-	n, err := testnode.Start(t.Context())
+	n, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,8 +55,10 @@ func TestProofOfACall(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := session.Do(t.Context(), client.Action{Operation: "use_bash", Type: "execute", Description: "Runs the tests.", Input: map[string]any{"command": "go test"},
-		Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}}}, func(context.Context) error { return nil }); err != nil {
+	if _, err := session.Do(t.Context(), client.Action{
+		Operation: "use_bash", Type: "execute", Description: "Runs the tests.", Input: map[string]any{"command": "go test"},
+		Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}},
+	}, func(context.Context) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
 	s := newSite(t, func(cfg *page.Config) { cfg.Region, cfg.Calls, cfg.Approvals = c, nil, nil })

@@ -11,9 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node/page/look"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 const (
@@ -42,7 +43,7 @@ func (q *request) sessionRow(s *client.ActiveSession) sessionRow {
 	return sessionRow{s, q.clock(s.Opened.String()), q.clock(s.Active.String()), duration(int64(s.Active - s.Opened))}
 }
 
-func duration(n int64) string { return words.Duration(time.Duration(n) * time.Millisecond) }
+func duration(n int64) string { return format.Duration(time.Duration(n) * time.Millisecond) }
 
 // brief is [duration] for calls, which often take less than a tenth of a second.
 func brief(n int64) string {
@@ -83,17 +84,17 @@ type sessionPage struct {
 	sessionRow
 	*client.Trace
 	Say            summary
-	Belief, Tokens look.Chart
+	Belief, Tokens theme.Chart
 	Graph          *graph
 	Rows           []*span
-	Axis, Whole    []look.Tick // time axes of the rows and of the charts
-	Start          string      // time of the first row
-	Every          bool        // transitions are not folded
-	First, Next    int64       // indexes of the first entry, and after the last one
-	Later          int64       // number of the session's entries after this page
-	Refusal        int64       // index of the next refused entry after First, or 0
-	Certified      bool        // a certificate covers the whole session
-	Withheld       bool        // the user may not see what the agents sent
+	Axis, Whole    []theme.Tick // time axes of the rows and of the charts
+	Start          string       // time of the first row
+	Every          bool         // transitions are not folded
+	First, Next    int64        // indexes of the first entry, and after the last one
+	Later          int64        // number of the session's entries after this page
+	Refusal        int64        // index of the next refused entry after First, or 0
+	Certified      bool         // a certificate covers the whole session
+	Withheld       bool         // the user may not see what the agents sent
 	Flags          string
 }
 
@@ -128,8 +129,10 @@ func (h *Handler) session(q *request) (*content, error) {
 	if !query.OldestFirst {
 		slices.Reverse(entries)
 	}
-	p := &sessionPage{sessionRow: q.sessionRow(&found.Sessions[0]), Every: q.FormValue("every") != "", Flags: q.logFlags,
-		First: entries[0].Index, Next: entries[len(entries)-1].Index + 1, Start: q.clock(entries[0].Time.String())}
+	p := &sessionPage{
+		sessionRow: q.sessionRow(&found.Sessions[0]), Every: q.FormValue("every") != "", Flags: q.logFlags,
+		First: entries[0].Index, Next: entries[len(entries)-1].Index + 1, Start: q.clock(entries[0].Time.String()),
+	}
 	if p.Trace, err = region.Trace(q.Context(), id, p.First); err != nil {
 		return nil, err
 	}
@@ -153,7 +156,7 @@ func (h *Handler) session(q *request) (*content, error) {
 func (p *sessionPage) Paged() bool { return p.Before.Entries > 0 || p.Later > 0 }
 
 // NoiseText returns the sentences about the session SNR.
-func (p *sessionPage) NoiseText() string { return words.SessionSNR(p.Trace) }
+func (p *sessionPage) NoiseText() string { return describe.SessionSNR(p.Trace) }
 
 // arrange makes the rows and their graph.
 func (p *sessionPage) arrange(entries []client.Entry) {
@@ -197,11 +200,11 @@ func (p *sessionPage) arrange(entries []client.Entry) {
 func newSpan(e *client.Entry) *span {
 	s := &span{Entry: e, End: e, Result: e, Class: "o"}
 	if e.Sent != nil && !strings.HasPrefix(e.Sent.Reason, "sha256:") {
-		s.Note = words.Clip(e.Sent.Reason, reasonBytesMax)
+		s.Note = format.Clip(e.Sent.Reason, reasonBytesMax)
 	}
 	switch ruling := e.Receipt.Ruling; {
 	case e.Gate == client.GateRules && ruling != nil:
-		s.Class, s.Note = "m stop", "would "+words.To(ruling.Effect)
+		s.Class, s.Note = "m stop", "would "+describe.To(ruling.Effect)
 	case e.Gate != "":
 		s.Class, s.Note = "m stop", e.Gate.Title()+", "+strings.ReplaceAll(e.Receipt.Reason, "-", " ")
 	case e.To == "computing":
@@ -252,7 +255,7 @@ func (s *span) Took() string {
 const ticks = 5 // intervals of a time axis
 
 // axis returns the ticks of a time axis that covers a number of milliseconds.
-func axis(covered float64) (list []look.Tick) {
+func axis(covered float64) (list []theme.Tick) {
 	step := 100.0
 	for _, factor := range []float64{2, 2.5, 2, 2, 2.5, 2, 2, 3, 2, 2.5, 2, 2, 3, 2, 3, 4} { // from 0.1 s to a day, in round steps
 		if step*ticks < covered {
@@ -261,7 +264,7 @@ func axis(covered float64) (list []look.Tick) {
 	}
 	step *= max(1, math.Ceil(covered/ticks/step))
 	for i := range ticks + 1 {
-		list = append(list, look.Tick{At: float64(i) * step, Text: duration(int64(i) * int64(step))})
+		list = append(list, theme.Tick{At: float64(i) * step, Text: duration(int64(i) * int64(step))})
 	}
 	return list
 }
@@ -307,13 +310,13 @@ func (p *sessionPage) summarize() {
 	add(p.Refused, "stop", " step was refused", " steps were refused", "&outcome=refused")
 	p.Say.join(0)
 	p.Whole = axis(float64(p.Total.Time - p.Curve[0].Time))
-	p.Tokens = look.Chart{Label: "Tokens over time", Steps: true, Area: true, Height: 56, To: p.Whole[ticks].At, Max: float64(p.Total.Tokens)*1.2 + 1}
+	p.Tokens = theme.Chart{Label: "Tokens over time", Steps: true, Area: true, Height: 56, To: p.Whole[ticks].At, Max: float64(p.Total.Tokens)*1.2 + 1}
 	p.Belief = p.Tokens
 	p.Belief.Label, p.Belief.Height, p.Belief.Max = "NTU belief over time", 72, 1
 	for _, s := range p.Curve {
 		x := float64(s.Time - p.Curve[0].Time)
-		if p.Tokens.Points = append(p.Tokens.Points, look.Point{X: x, Y: float64(s.Tokens)}); s.Belief != nil {
-			p.Belief.Points = append(p.Belief.Points, look.Point{X: x, Y: *s.Belief})
+		if p.Tokens.Points = append(p.Tokens.Points, theme.Point{X: x, Y: float64(s.Tokens)}); s.Belief != nil {
+			p.Belief.Points = append(p.Belief.Points, theme.Point{X: x, Y: *s.Belief})
 		}
 	}
 }

@@ -14,20 +14,20 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // author signs the steps of a session ahead, and sends them to a node of its own.
 type author struct {
 	testing.TB
-	*testfed.Sender
-	node    *testnode.Node
+	*fsmtest.Sender
+	node    *nodetest.Node
 	region  *client.Client
 	session string
 	signed  [][]byte
@@ -36,7 +36,7 @@ type author struct {
 
 func newAuthor(tb testing.TB, change ...func(*federation.Document)) *author {
 	tb.Helper()
-	n, err := testnode.Start(tb.Context(), append(change, testfed.Unlimited)...)
+	n, err := nodetest.Start(tb.Context(), append(change, fsmtest.Unlimited)...)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func newAuthor(tb testing.TB, change ...func(*federation.Document)) *author {
 			tb.Error(err)
 		}
 	})
-	return &author{TB: tb, Sender: (&testfed.Federation{Document: n.Document}).Agent("ada.builder", 0), node: n, region: c}
+	return &author{TB: tb, Sender: (&fsmtest.Federation{Document: n.Document}).Agent("ada.builder", 0), node: n, region: c}
 }
 
 // step signs a step that builds on a head, and returns its own head.
@@ -69,7 +69,7 @@ func (a *author) open(id string) string {
 }
 
 func (a *author) to(on, state string, more ...any) string {
-	return a.step("transition", on, testfed.Transition(a.session, state, more...))
+	return a.step("transition", on, fsmtest.Transition(a.session, state, more...))
 }
 
 // call signs four steps that lead from the state active back to it.

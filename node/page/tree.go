@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -23,7 +23,7 @@ type treePart struct {
 func (h *Handler) tree(q *request) *treePart {
 	tree, err := h.cfg.Region.TreeSummary(q.Context())
 	if err != nil {
-		return &treePart{Error: words.Capital(reasonOf(err))}
+		return &treePart{Error: format.Capital(reasonOf(err))}
 	}
 	t := &treePart{TreeSummary: *tree, Hidden: max(0, len(tree.Children)-childrenShownMax), q: q}
 	for i := range t.Children {
@@ -41,5 +41,5 @@ func (h *Handler) tree(q *request) *treePart {
 
 // Age returns the time since the parent accepted an anchor.
 func (t *treePart) Age(a client.Anchor) string {
-	return words.Duration(max(0, t.q.now.Sub(a.Time.Time())))
+	return format.Duration(max(0, t.q.now.Sub(a.Time.Time())))
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/gossip/members"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func TestNoMemberPassesForAnotherNode(t *testing.T) {
@@ -27,7 +27,7 @@ func TestNoMemberPassesForAnotherNode(t *testing.T) {
 
 // TestNoCertificateIsFromTheFuture: no client could read an answer with the year 10,000, so one region would break the pages of all.
 func TestNoCertificateIsFromTheFuture(t *testing.T) {
-	fed, now := testfed.New(1, 1), time.UnixMilli(5000)
+	fed, now := fsmtest.New(1, 1), time.UnixMilli(5000)
 	for at, want := range map[int64]int64{7: 7, time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli(): 5000} {
 		note, err := checkpoint.Sign(&checkpoint.Checkpoint{Origin: fed.Document.Origin("a"), Size: 7, TimeMillis: at, Document: 1, DocumentDigest: fed.Document.Digest()}, fed.LogKeys["a"])
 		if got := timeOf(note, now); err != nil || int64(got) != want {

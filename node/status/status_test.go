@@ -14,10 +14,10 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func TestAlarms(t *testing.T) {
@@ -29,13 +29,19 @@ func TestAlarms(t *testing.T) {
 	a.Raise(attest.Alarm{Kind: attest.AlarmRefused, Region: "r9"}) // read from the status, while it holds
 	a.Raise(attest.Alarm{Kind: attest.AlarmCertificate, Region: "r9", Detail: "two"})
 	list := a.all(&attest.MachineStatus{Regions: []attest.RegionStatus{
-		{Region: "b", Refuses: "diverged: entry 3"}, {Region: "c", Refused: "time", Diverged: "time: goes back"}, {Region: "d", Evidence: true}, {Region: "e"}}})
+		{Region: "b", Refuses: "diverged: entry 3"}, {Region: "c", Refused: "time", Diverged: "time: goes back"}, {Region: "d", Evidence: true}, {Region: "e"},
+	}})
 	if len(list) != alarmsMax+4 {
 		t.Fatalf("%d alarms", len(list))
 	}
-	for _, want := range []client.AlarmEvent{{Kind: client.AlarmForked, Region: "r9", Detail: "second"}, {Kind: client.AlarmCertificate, Region: "r9", Detail: "two"},
-		{Kind: client.AlarmRefused, Region: "b", Detail: "diverged: entry 3"}, {Kind: client.AlarmRefuses, Region: "c", Detail: "time"},
-		{Kind: client.AlarmDiverged, Region: "c", Detail: "time: goes back"}, {Kind: client.AlarmEvidence, Region: "d", Detail: evidenceText}} {
+	for _, want := range []client.AlarmEvent{
+		{Kind: client.AlarmForked, Region: "r9", Detail: "second"},
+		{Kind: client.AlarmCertificate, Region: "r9", Detail: "two"},
+		{Kind: client.AlarmRefused, Region: "b", Detail: "diverged: entry 3"},
+		{Kind: client.AlarmRefuses, Region: "c", Detail: "time"},
+		{Kind: client.AlarmDiverged, Region: "c", Detail: "time: goes back"},
+		{Kind: client.AlarmEvidence, Region: "d", Detail: evidenceText},
+	} {
 		if !slices.Contains(list, want) {
 			t.Errorf("no %+v", want)
 		}
@@ -49,22 +55,26 @@ func TestAlarms(t *testing.T) {
 
 // TestAMemberWhoseInvitationEndedSaysSo: the region refuses the member's connections, and only the member itself can explain this.
 func TestAMemberWhoseInvitationEndedSaysSo(t *testing.T) {
-	fed := testfed.New(1, 1)
-	key := testfed.Key("member")
-	inv, err := p2p.SignInvitation(p2p.Invitation{Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
-		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli()}, testfed.Key("an operator that was removed"))
+	fed := fsmtest.New(1, 1)
+	key := fsmtest.Key("member")
+	inv, err := p2p.SignInvitation(p2p.Invitation{
+		Federation: fed.Document.Name, Region: "a", Role: p2p.RoleMember, Node: key.Public(),
+		ExpiresMillis: time.Now().Add(time.Hour).UnixMilli(),
+	}, fsmtest.Key("an operator that was removed"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &Reporter{Home: &home.Home{Invitation: inv.Canonical()}, Wall: time.Now, Failure: func() error { return nil }, Member: new(member.Member),
-		Roster: &voters.Roster{Document: func() *federation.Document { return fed.Document }, Raft: func() *region.Region { return nil }}}
+	n := &Reporter{
+		Home: &home.Home{Invitation: inv.Canonical()}, Wall: time.Now, Failure: func() error { return nil }, Member: new(member.Member),
+		Roster: &voters.Roster{Document: func() *federation.Document { return fed.Document }, Raft: func() *region.Region { return nil }},
+	}
 	if why := n.NotReady(); !strings.Contains(why, "is not an operator") || !strings.Contains(why, "federation invite") {
 		t.Errorf("it says %q", why)
 	}
 }
 
 func TestRemovedFoundersAreNamedUntilRetired(t *testing.T) {
-	fed := testfed.New(1, 3)
+	fed := fsmtest.New(1, 3)
 	founders := fed.Document.Regions[0].Voters
 	next := fed.Next(func(d *federation.Document) { d.Regions[0].Retired = []federation.Key{founders[1].NodeKey} })
 	if got := unretired(next.Document, "a", []peer.ID{p2p.PeerID(founders[0].NodeKey)}); !slices.Equal(got, []string{founders[2].Name}) {

@@ -19,11 +19,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
-	"github.com/bizra/bizra/service/hook/relay"
 )
 
 // The variables for working alone.
@@ -81,7 +81,7 @@ func Open(ctx context.Context, log io.Writer) *Governor {
 func (g *Governor) open() (err error) {
 	names := []string{envNode, envDigest, envAgent, envKey, envOutbox}
 	set := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return os.Getenv(name) == "" })
-	named, _ := relay.HookHome("guard") // a container may have no home folder
+	named, _ := userhome.ForHook("guard") // a container may have no home folder
 	user, _ := os.UserHomeDir()
 	for _, dir := range []string{named, filepath.Join(user, ".bizra")} { // an empty BIZRA_HOME must not hide the service
 		if filepath.IsAbs(dir) && exists(dir, govern.FileConfig) {

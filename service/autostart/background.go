@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/words"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 type backgroundManager struct{ service Service }
 
 func (m *backgroundManager) Name() string { return "a background process" }
-func (m *backgroundManager) Log() string  { return "tail " + words.Shell(m.service.LogFile) }
+func (m *backgroundManager) Log() string  { return "tail " + format.Shell(m.service.LogFile) }
 
 func (m *backgroundManager) Install(context.Context) (bool, error) { return false, nil }
 
@@ -80,10 +80,10 @@ func (m *backgroundManager) Restarts(context.Context) (when, advice string) {
 	var parts []string
 	for _, e := range m.service.Env {
 		name, value, _ := strings.Cut(e, "=")
-		parts = append(parts, name+"="+words.Shell(value))
+		parts = append(parts, name+"="+format.Shell(value))
 	}
 	for _, w := range append([]string{m.service.Program}, m.service.Args...) {
-		parts = append(parts, words.Shell(w))
+		parts = append(parts, format.Shell(w))
 	}
 	line := strings.ReplaceAll(strings.Join(parts, " "), "%", `\%`) // cron reads % as the end of the command
 	return when, "no service manager runs for this login, so run `crontab -e` and add this line to start it at boot:\n\n@reboot " + line

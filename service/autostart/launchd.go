@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // launchdManager runs the service as a launchd agent on macOS.
@@ -71,7 +71,7 @@ func (m *launchdManager) domain() string { return "gui/" + strconv.Itoa(os.Getui
 func (m *launchdManager) target() string { return m.domain() + "/" + label(m.service.Name) }
 
 func (m *launchdManager) Name() string { return "launchd" }
-func (m *launchdManager) Log() string  { return "tail " + words.Shell(m.service.LogFile) }
+func (m *launchdManager) Log() string  { return "tail " + format.Shell(m.service.LogFile) }
 
 func (m *launchdManager) Install(ctx context.Context) (changed bool, err error) {
 	if changed, err = write(m.file, m.definition()); err != nil || !changed {

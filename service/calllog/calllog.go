@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/storage/activity"
 )
@@ -67,7 +67,7 @@ func add(w *activity.Writer, h *govern.Governor, host string, r *govern.LogLine)
 			Folder: r.Folder, Project: r.Project, Tool: r.Tool, Command: r.Command, Effects: r.Effects, Main: r.Main, Rule: r.Rule, Message: r.Message, Part: r.Part,
 			Inference: r.Model, Audit: r.Audit,
 		}}
-		row.Command = cmp.Or(row.Command, words.ModelCommand(&row.Call))
+		row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
 		if r.Approval != govern.ApprovalClick {
 			row.Used = r.Approval
 		}

@@ -4,10 +4,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/service/govern"
 )
 
@@ -16,7 +16,7 @@ import (
 //test:e2e
 func TestModelCallsAreListed(t *testing.T) {
 	ctx := t.Context()
-	n, g := must(testnode.Start(ctx)), must(govern.Open(t.TempDir()))
+	n, g := must(nodetest.Start(ctx)), must(govern.Open(t.TempDir()))
 	defer n.Stop()
 	if err := g.Configure(func(c *govern.Config) { c.Nodes = []string{n.URL} }); err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestModelCallsAreListed(t *testing.T) {
 		return &must(region.Calls("").List(ctx, client.ActivityQuery{Tool: tool, Text: "smol"})).Calls[0]
 	}
 	for _, c := range []*client.Call{call, inRegion(govern.ToolModel)} {
-		if got, want := c.Command+": "+words.Usage(c.Answered), "smol at llama: 12 in, 5 out, $0.0005"; got != want || ProofOf(c) != call.AnswerDigest {
+		if got, want := c.Command+": "+describe.Usage(c.Answered), "smol at llama: 12 in, 5 out, $0.0005"; got != want || ProofOf(c) != call.AnswerDigest {
 			t.Errorf("call %s is %q with the proof %s, want %q with %s", c.ID, got, ProofOf(c), want, call.AnswerDigest)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/bizra/bizra/service/gateway/dialect"
+	"github.com/bizra/bizra/service/models/dialect"
 )
 
 // Most clients answer a call of [dialect.DeniedTool] with an error, and the model goes on. The OpenAI Agents SDK raises

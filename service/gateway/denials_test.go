@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/bizra/bizra/service/gateway/dialect"
+	"github.com/bizra/bizra/service/models/dialect"
 )
 
 func TestTheGatewayAnswersDeniedCallsForTheAgentsSDK(t *testing.T) {

@@ -12,9 +12,9 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/service/gateway/dialect"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/models"
+	"github.com/bizra/bizra/service/models/dialect"
 )
 
 const errorBytesMax = 1 << 20 // of a backend's error
@@ -92,8 +92,10 @@ func (g *gateway) try(x *exchange, t *models.Target) *failure {
 	if err != nil {
 		return &failure{status: http.StatusForbidden, reason: err.Error()}
 	}
-	call := &govern.ModelCall{Agent: x.token.Agent, Session: x.session, Folder: x.token.Folder, API: string(x.api), Model: t.Model, Backend: t.Backend.Name, Tier: t.Backend.Tier,
-		Weights: t.Weights, Why: t.Why, Request: request.Body, Price: t.Price, InputMax: request.InputMax, OutputMax: cmp.Or(request.MaxTokens, t.MaxOutput*request.Choices)}
+	call := &govern.ModelCall{
+		Agent: x.token.Agent, Session: x.session, Folder: x.token.Folder, API: string(x.api), Model: t.Model, Backend: t.Backend.Name, Tier: t.Backend.Tier,
+		Weights: t.Weights, Why: t.Why, Request: request.Body, Price: t.Price, InputMax: request.InputMax, OutputMax: cmp.Or(request.MaxTokens, t.MaxOutput*request.Choices),
+	}
 	call.Parts = request.Parts
 	if x.r.URL.Path == pathCount {
 		call.API, call.Price, call.InputMax, call.OutputMax = "count_tokens", &govern.Price{}, 0, 0
@@ -155,8 +157,10 @@ func (g *gateway) send(x *exchange, t *models.Target, out *http.Request, request
 		return &failure{status: status, reason: fmt.Sprint("status ", status), header: response.Header, body: body}
 	}
 	a, err := dialect.Relay(x.w, response, request, g.judge(x))
-	*recorded = govern.ModelAnswer{Body: a.Body, InputTokens: a.Input, CachedTokens: a.Cached, OutputTokens: a.Output, Estimated: a.Estimated, FirstToken: a.FirstToken,
-		Interrupted: a.Started && (err != nil || !a.Complete), Cut: a.Truncated || a.PromptCut || t.MayHaveCut(len(request.Body), a.Input+a.Cached), BadArguments: a.InvalidCalls > 0}
+	*recorded = govern.ModelAnswer{
+		Body: a.Body, InputTokens: a.Input, CachedTokens: a.Cached, OutputTokens: a.Output, Estimated: a.Estimated, FirstToken: a.FirstToken,
+		Interrupted: a.Started && (err != nil || !a.Complete), Cut: a.Truncated || a.PromptCut || t.MayHaveCut(len(request.Body), a.Input+a.Cached), BadArguments: a.InvalidCalls > 0,
+	}
 	if a.Started || err == nil {
 		x.started = x.started || a.Started
 		return nil

@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/bizra/bizra/internal/connlimit"
-	"github.com/bizra/bizra/service/gateway/dialect"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/models"
+	"github.com/bizra/bizra/service/models/dialect"
 	"github.com/bizra/bizra/service/pool"
 )
 

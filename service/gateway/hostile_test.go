@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/service/gateway/dialect"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/models/dialect"
 )
 
 func TestAKeyInAStreamIsNotRecorded(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/service/gateway/dialect"
 	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/service/models/dialect"
 )
 
 // toolCall returns what the governor knows about a call before its tool. The legacy function_call has no id.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/service/gateway/dialect"
+	"github.com/bizra/bizra/service/models/dialect"
 )
 
 func TestToolCallsGoThroughTheGovernor(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -88,7 +88,7 @@ func (g *Governor) withhold(ctx context.Context, c *Call, line *LogLine, note *r
 	// An agent that tries again and again must not fill the outbox of the others.
 	full := g.RoomFor(c.Agent)
 	if full != nil {
-		line.Error = words.Clip(full.Error(), errorMax)
+		line.Error = format.Clip(full.Error(), errorMax)
 	}
 	g.log(line)
 
@@ -170,7 +170,7 @@ func (g *Governor) askAdmission(ctx context.Context, agentID string) admission {
 	terms := shortDigest(marshal([]any{policy.Document, public, registered, shutOut}))
 	switch {
 	case shutOut:
-		known.Problem = words.Clip(refusedRequest(err).Error(), errorMax)
+		known.Problem = format.Clip(refusedRequest(err).Error(), errorMax)
 		known.Terms = terms
 	case lacksToken(err):
 		known.Problem = ""

@@ -14,12 +14,12 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -102,7 +102,7 @@ func retryAfterPause(t *testing.T, h *Governor) {
 	}
 }
 
-func asOperator(t *testing.T, h *Governor, n *testnode.Node, action operate.Action) {
+func asOperator(t *testing.T, h *Governor, n *nodetest.Node, action operate.Action) {
 	t.Helper()
 	c := h.Connect(client.Config{})
 	defer c.Close()
@@ -112,7 +112,7 @@ func asOperator(t *testing.T, h *Governor, n *testnode.Node, action operate.Acti
 	succeed(t, receipt.Err())
 }
 
-func registerBot(t *testing.T, h *Governor, n *testnode.Node) {
+func registerBot(t *testing.T, h *Governor, n *nodetest.Node) {
 	t.Helper()
 	key, err := h.Key(h.AgentID(bot))
 	succeed(t, err)
@@ -251,7 +251,7 @@ func TestAnotherAgentCannotTakeASession(t *testing.T) {
 		if invited {
 			data["agents"] = []string{h.AgentID(bot)}
 		}
-		receipt, err := operate.Action{Name: "session.open", Data: data}.Submit(t.Context(), c, client.Sender{Key: testfed.Key("eve"), AgentID: "eve"})
+		receipt, err := operate.Action{Name: "session.open", Data: data}.Submit(t.Context(), c, client.Sender{Key: fsmtest.Key("eve"), AgentID: "eve"})
 		succeed(t, err)
 		succeed(t, receipt.Err())
 

@@ -13,13 +13,13 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 )
 
 // approve signs an approval of a waiting call with the key of the region's operator.
-func approve(t *testing.T, n *testnode.Node, h *Governor, w *ApprovalRequest, once bool) {
+func approve(t *testing.T, n *nodetest.Node, h *Governor, w *ApprovalRequest, once bool) {
 	t.Helper()
 	flush(t, h) // an agent is registered by its first record
 	until := time.Now().Add(time.Hour)

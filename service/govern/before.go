@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // Before decides whether a call may run. It returns no error: a fault is a denial that says what to do, unless the call only reads.
@@ -44,11 +44,13 @@ func (g *Governor) judge(c *Call, at time.Time) (*LogLine, *Judgement) {
 	if live.Input, j.private = withoutMemories(c.Tool, live.Input); j.private {
 		j.withholdMemories()
 	}
-	r := &LogLine{ID: newLogID(), At: timeText(at), Agent: agentName(c.Agent), Version: c.AgentVersion, Folder: c.Folder, Project: live.Project, Session: c.Session,
+	r := &LogLine{
+		ID: newLogID(), At: timeText(at), Agent: agentName(c.Agent), Version: c.AgentVersion, Folder: c.Folder, Project: live.Project, Session: c.Session,
 		Subagent: c.Subagent, SubagentType: c.SubagentType, Permissions: c.Permissions, Tool: c.Tool, Input: loggedInput(live.Input), Declared: c.Declared, Definition: c.Definition,
-		Command: withHiddenParts(commandOf(c.Tool, c.Folder, live.Input), j.findings), Effects: j.Effects, Main: j.Main, Decision: j.Decision, Rule: j.Rule, Message: j.Message, Part: j.Part}
+		Command: withHiddenParts(commandOf(c.Tool, c.Folder, live.Input), j.findings), Effects: j.Effects, Main: j.Main, Decision: j.Decision, Rule: j.Rule, Message: j.Message, Part: j.Part,
+	}
 	if err != nil {
-		r.Error = words.Clip(err.Error(), errorMax)
+		r.Error = format.Clip(err.Error(), errorMax)
 	}
 	return r, &j
 }
@@ -102,7 +104,7 @@ func (g *Governor) before(ctx context.Context, c *Call, began time.Time) (d Deci
 		err = g.submitNow(ctx)
 	}
 	if err != nil {
-		if r.Error = words.Clip(err.Error(), errorMax); logged {
+		if r.Error = format.Clip(err.Error(), errorMax); logged {
 			g.log(&LogLine{ID: r.ID, Error: r.Error})
 		} else {
 			log()
@@ -149,7 +151,7 @@ func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgement, r *Log
 	earlier.add(key, answer{r.ID, said + unconfirmed})
 	if d.Verdict == effect.Deny {
 		log() // first, because the service adds the proofs as soon as the item is in the outbox
-		err = g.putDenial(ctx, c, n, n.denied(j), denial{c.Tool, j.Rule, words.Clip(j.Message, 400)}, itemDenied)
+		err = g.putDenial(ctx, c, n, n.denied(j), denial{c.Tool, j.Rule, format.Clip(j.Message, 400)}, itemDenied)
 	} else if err = g.admit(c, n); err == nil {
 		log()
 	}
@@ -240,8 +242,10 @@ func (g *Governor) needApproval(ctx context.Context, c *Call, j *Judgement, r *L
 	} else {
 		n.Data.Meta["repeats"] = w.ID
 	}
-	return Decision{Verdict: effect.Deny, Approval: w.ID,
-		Reason: fmt.Sprintf("%s%s Ask the user to run `bizra approve %s` in a terminal, then repeat the same call.%s", j.reason(), reason, w.ID, g.standingHint(c, j, w.ID))}, nil
+	return Decision{
+		Verdict: effect.Deny, Approval: w.ID,
+		Reason: fmt.Sprintf("%s%s Ask the user to run `bizra approve %s` in a terminal, then repeat the same call.%s", j.reason(), reason, w.ID, g.standingHint(c, j, w.ID)),
+	}, nil
 }
 
 // reason explains a denial to the agent and the user.

@@ -23,12 +23,12 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // queueCalls puts calls of a session into the outbox, and submits nothing. The id of a call is its index.
@@ -57,7 +57,7 @@ func queueTurns(t *testing.T, h *Governor, name string) []string {
 }
 
 // stories returns the story of each session from an entry on, with the ids of calls. It leaves out what a new envelope has cured.
-func stories(t *testing.T, n *testnode.Node, first int64) (all []string) {
+func stories(t *testing.T, n *nodetest.Node, first int64) (all []string) {
 	t.Helper()
 	proofs, _ := ledgerFrom(t, n, first)
 	sessions := map[string][]recordedProof{}
@@ -75,7 +75,7 @@ func stories(t *testing.T, n *testnode.Node, first int64) (all []string) {
 	return all
 }
 
-func checkStories(t *testing.T, n *testnode.Node, first int64, want []string, after string) {
+func checkStories(t *testing.T, n *nodetest.Node, first int64, want []string, after string) {
 	t.Helper()
 	if got := stories(t, n, first); !slices.Equal(got, want) {
 		t.Errorf("%s: the ledger has\n%q, want\n%q", after, got, want)
@@ -95,13 +95,13 @@ func failedLine() []byte {
 type meddler struct {
 	url      string
 	t        *testing.T
-	node     *testnode.Node
+	node     *nodetest.Node
 	mu       sync.Mutex
 	next     func(lines [][]byte) (answer []byte) // handles the next batch; a nil answer is lost
 	requests int
 }
 
-func newMeddler(t *testing.T, n *testnode.Node) *meddler {
+func newMeddler(t *testing.T, n *nodetest.Node) *meddler {
 	t.Helper()
 	at, err := url.Parse(n.URL)
 	succeed(t, err)
@@ -168,9 +168,9 @@ func (m *meddler) between(first int, do func()) {
 }
 
 // adopt makes the region adopt a changed document. It may be called from any goroutine.
-func adopt(t *testing.T, n *testnode.Node, change func(*federation.Document)) {
+func adopt(t *testing.T, n *nodetest.Node, change func(*federation.Document)) {
 	t.Helper()
-	now := testfed.New(1, 1)
+	now := fsmtest.New(1, 1)
 	now.Document = n.Document
 	next := now.Next(change)
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
@@ -349,7 +349,7 @@ func TestLimitsInMidChain(t *testing.T) {
 		m := newMeddler(t, n)
 		h := newHome(t, m.url)
 		queueCalls(t, h, "s", "ls", "ls", "ls", "ls")
-		liar := &testfed.Sender{AgentID: h.AgentID("claude-code"), AgentType: pci.AgentPAT, NowMillis: time.Now().UnixMilli()}
+		liar := &fsmtest.Sender{AgentID: h.AgentID("claude-code"), AgentType: pci.AgentPAT, NowMillis: time.Now().UnixMilli()}
 		key, err := h.Key(liar.AgentID)
 		succeed(t, err)
 		liar.Key = key

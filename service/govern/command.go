@@ -8,7 +8,7 @@ import (
 
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // An agent must not be able to choose how its call appears in the log. So the kind of the tool decides what the line shows, as it
@@ -78,5 +78,5 @@ func excerpt(text string, limit int) string {
 	if len(text) <= limit {
 		return text
 	}
-	return words.Clip(text, limit-limit/3) + strings.ToValidUTF8(text[len(text)-limit/3:], "")
+	return format.Clip(text, limit-limit/3) + strings.ToValidUTF8(text[len(text)-limit/3:], "")
 }

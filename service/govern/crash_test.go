@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/bizra/bizra/sdk/go/testnode"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/hook/relay"
 )
@@ -173,7 +173,7 @@ func TestAtOnce(t *testing.T) {
 	checkCalls(t, n, sessions, calls)
 }
 
-func checkCalls(t *testing.T, n *testnode.Node, sessions, calls int) {
+func checkCalls(t *testing.T, n *nodetest.Node, sessions, calls int) {
 	t.Helper()
 	perSession := map[string][]recordedProof{}
 	for _, p := range ledger(t, n) {

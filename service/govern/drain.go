@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -340,7 +340,7 @@ func (d *submitter) appendPauses(text []byte, lanes []*lane, stored map[string]p
 		next := pause{Agent: agent}
 		if begun := d.paused[agent]; begun != nil {
 			next.Until = begun.until
-			next.Problem = words.Clip(begun.why.Error(), errorMax)
+			next.Problem = format.Clip(begun.why.Error(), errorMax)
 			next.Denies = begun.denies
 			next.Final = begun.final
 			next.Terms = terms

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -298,7 +298,7 @@ func (g *Governor) askFalseAlarm(ctx context.Context, judge *Judge, key falseAla
 		err = errors.Join(g.putPending(call, note), g.after(ctx, call, Result{}))
 	case decision.Approval == line.ID: // otherwise the call waits already, and is recorded
 		g.log(line)
-		summary := denial{call.Tool, judged.Rule, words.Clip(judged.Message, errorMax)}
+		summary := denial{call.Tool, judged.Rule, format.Clip(judged.Message, errorMax)}
 		err = g.putDenial(ctx, call, note, note.denied(&judged), summary, itemDenied)
 	case g.hasApproval(call, &judged, line):
 		decision.Warning = "It has an approval, but the region has not confirmed that: see `bizra status`."

@@ -16,11 +16,11 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/hook/relay"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // newHome makes a home whose node does not run, unless a URL is given.
@@ -42,9 +42,9 @@ func newHome(t testing.TB, urls ...string) *Governor {
 }
 
 // region starts a node of a region without limits on failing agents.
-func region(t testing.TB, change ...func(*federation.Document)) *testnode.Node {
+func region(t testing.TB, change ...func(*federation.Document)) *nodetest.Node {
 	t.Helper()
-	n, err := testnode.Start(t.Context(), append([]func(*federation.Document){testfed.Lenient}, change...)...)
+	n, err := nodetest.Start(t.Context(), append([]func(*federation.Document){fsmtest.Lenient}, change...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ type recordedProof struct {
 
 // ledger reads every proof of a region with its data, one session after the other. The submitter keeps the order only within a session,
 // so on a slow machine the entries of two sessions alternate.
-func ledger(t testing.TB, n *testnode.Node) []recordedProof {
+func ledger(t testing.TB, n *nodetest.Node) []recordedProof {
 	t.Helper()
 	proofs, _ := ledgerFrom(t, n, 0)
 	first := map[string]int{}
@@ -173,7 +173,7 @@ func ledger(t testing.TB, n *testnode.Node) []recordedProof {
 }
 
 // ledgerFrom returns the proofs from an entry on, and the number of entries.
-func ledgerFrom(t testing.TB, n *testnode.Node, first int64) (all []recordedProof, size int64) {
+func ledgerFrom(t testing.TB, n *nodetest.Node, first int64) (all []recordedProof, size int64) {
 	t.Helper()
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	if err != nil {

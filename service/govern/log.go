@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -121,7 +121,7 @@ func logLine(r *LogLine) []byte {
 		&short.Folder, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions, &short.Tool,
 		&short.Command, &short.Part, &short.Message, &short.Error,
 	} {
-		*s = words.Clip(*s, commandMax)
+		*s = format.Clip(*s, commandMax)
 	}
 	return encode(&short)
 }

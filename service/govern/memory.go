@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // memo is a summary of the last turn in a project, for the next session there.
@@ -44,7 +44,7 @@ const nameShownMax = 64
 // quoted returns a name for an agent to read. MCP servers choose the names of their tools. So it quotes unusual names,
 // which the agent could otherwise take for instructions of the hook.
 func quoted(name string) string {
-	clipped := words.Clip(name, nameShownMax)
+	clipped := format.Clip(name, nameShownMax)
 	if clipped == name && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-.:/") == "" {
 		return name
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/service/models"
@@ -109,9 +109,11 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 	defer cancel()
 	judge, _ := g.liveJudge() // `bizra status` reports the error
 	j, advice := g.judgeRequest(ctx, judge, m)
-	r := &LogLine{ID: newLogID(), At: timeText(began), Agent: agentName(m.Agent), Folder: m.Folder, Project: projectOf(m.Folder), Session: m.Session, Tool: ToolModel,
-		Model: &client.Inference{API: m.API, Model: m.Model, Weights: m.Weights, Backend: m.Backend, Tier: m.Tier}, Why: words.Clip(m.Why, commandMax),
-		Effects: j.Effects, Main: j.Main, Decision: j.Decision, Rule: j.Rule, Message: j.Message, Part: j.Part, Observed: g.Config.Mode == Observe && j.Decision != effect.Allow}
+	r := &LogLine{
+		ID: newLogID(), At: timeText(began), Agent: agentName(m.Agent), Folder: m.Folder, Project: projectOf(m.Folder), Session: m.Session, Tool: ToolModel,
+		Model: &client.Inference{API: m.API, Model: m.Model, Weights: m.Weights, Backend: m.Backend, Tier: m.Tier}, Why: format.Clip(m.Why, commandMax),
+		Effects: j.Effects, Main: j.Main, Decision: j.Decision, Rule: j.Rule, Message: j.Message, Part: j.Part, Observed: g.Config.Mode == Observe && j.Decision != effect.Allow,
+	}
 	t := &ModelTicket{ID: r.ID, call: m, note: g.newModelNote(m, c, &j, r, began), began: began}
 	if j.Decision != effect.Allow { // its first step may be submitted now, and the request may have a secret
 		t.note.Data.Input = recorded{Tool: ToolModel, Sealed: g.seal(m.Request)}
@@ -131,7 +133,7 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 		}
 	}
 	if r.Micros = time.Since(began).Microseconds(); err != nil {
-		r.Error = words.Clip(err.Error(), errorMax)
+		r.Error = format.Clip(err.Error(), errorMax)
 		if g.Config.Mode != Observe {
 			r.Decision, d = effect.Deny, unrecorded(err)
 		}
@@ -143,8 +145,8 @@ func (g *Governor) BeforeModel(ctx context.Context, m *ModelCall) (*ModelTicket,
 	d.Reason += advice
 	g.reservations.release(r.ID)
 	if err == nil {
-		if err = g.putDenial(ctx, c, t.note, t.note.denied(&j), denial{ToolModel, j.Rule, words.Clip(j.Message, 400)}, itemDenied); err != nil {
-			g.log(&LogLine{ID: r.ID, Error: words.Clip(err.Error(), errorMax)})
+		if err = g.putDenial(ctx, c, t.note, t.note.denied(&j), denial{ToolModel, j.Rule, format.Clip(j.Message, 400)}, itemDenied); err != nil {
+			g.log(&LogLine{ID: r.ID, Error: format.Clip(err.Error(), errorMax)})
 		} else {
 			d.Record = r.ID
 		}
@@ -229,8 +231,10 @@ func (g *Governor) newModelNote(m *ModelCall, c *Call, j *Judgement, r *LogLine,
 // count returns the numbers and the flags of an answer.
 func (m *ModelCall) count(a *ModelAnswer) *client.Answered {
 	limited := func(n int64) int64 { return min(max(n, 0), countMax) }
-	facts := &client.Answered{InputTokens: limited(a.InputTokens), CachedTokens: limited(a.CachedTokens), OutputTokens: limited(a.OutputTokens),
-		Estimated: a.Estimated, Interrupted: a.Interrupted, Cut: a.Cut, BadArguments: a.BadArguments, Receipt: words.Clip(a.ReceiptDigest, idBytesMax)}
+	facts := &client.Answered{
+		InputTokens: limited(a.InputTokens), CachedTokens: limited(a.CachedTokens), OutputTokens: limited(a.OutputTokens),
+		Estimated: a.Estimated, Interrupted: a.Interrupted, Cut: a.Cut, BadArguments: a.BadArguments, Receipt: format.Clip(a.ReceiptDigest, idBytesMax),
+	}
 	if m.Price != nil {
 		facts.Cost = new(m.Price.Cost(facts.InputTokens, facts.CachedTokens, facts.OutputTokens))
 	}
@@ -266,7 +270,7 @@ func (g *Governor) AfterModel(ctx context.Context, t *ModelTicket, a ModelAnswer
 		if digest, err := receipt.Digest(); err == nil && len(pci.AppendString(nil, receipt.Text)) <= receiptEscapedMax {
 			meta["receipt"], texts = digest, append(texts, receipt)
 		}
-		return g.putAnswer(ctx, m.Session, n, &LogLine{Answer: facts, Failure: words.Clip(secret.Mask(a.Error), errorMax)}, answer, meta, texts...)
+		return g.putAnswer(ctx, m.Session, n, &LogLine{Answer: facts, Failure: format.Clip(secret.Mask(a.Error), errorMax)}, answer, meta, texts...)
 	})
 }
 

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/service/hook/agentcli"
 )
 
@@ -104,7 +104,7 @@ func TestLoopWarning(t *testing.T) {
 //test:e2e
 func TestRedSessionLimitsNothing(t *testing.T) {
 	const red, command = 300, "go test ./... | tail"
-	n, err := testnode.Start(t.Context())
+	n, err := nodetest.Start(t.Context())
 	succeed(t, err)
 	defer func() { succeed(t, n.Stop()) }()
 	h := newHome(t, n.URL)

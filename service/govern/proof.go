@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -145,8 +145,10 @@ func operationOf(verb, tool string) string {
 }
 
 func transition(to, operation, operationType string, input any, description string) *stepData {
-	d := &stepData{To: to, Operation: operation, OperationType: operationType, Intent: strings.ReplaceAll(operation, "_", " "), Input: input,
-		Meta: map[string]any{"description": description}}
+	d := &stepData{
+		To: to, Operation: operation, OperationType: operationType, Intent: strings.ReplaceAll(operation, "_", " "), Input: input,
+		Meta: map[string]any{"description": description},
+	}
 	if to == stateComputing {
 		d.Task = taskOther
 		if operationType == "read" {
@@ -219,8 +221,10 @@ func (g *Governor) noteOf(c *Call, j *Judgement, r *LogLine, at time.Time, d *st
 	if g.Config.Mode == Observe {
 		m["mode"] = Observe
 	}
-	return &runningCall{Record: r.ID, At: timeText(at), Agent: g.AgentID(c.Agent), Tool: c.Tool, Input: g.inputDigest(c), Call: c.ID, Transcript: c.Transcript, Against: j.Rule,
-		Private: j.private, Owner: g.owner, Data: *d}
+	return &runningCall{
+		Record: r.ID, At: timeText(at), Agent: g.AgentID(c.Agent), Tool: c.Tool, Input: g.inputDigest(c), Call: c.ID, Transcript: c.Transcript, Against: j.Rule,
+		Private: j.private, Owner: g.owner, Data: *d,
+	}
 }
 
 // denied returns the step for a call that did not run. The region refuses it by the same rule.
@@ -240,7 +244,7 @@ func (n *runningCall) suspended(reason string, observed *float64, meta map[strin
 
 // withheld returns the step for a call that did not run because the hook failed. No rule forbids it.
 func (n *runningCall) withheld(fault error) Step {
-	return n.suspended("the hook could not handle a tool call", nil, map[string]any{"verdict": verdictWithheld, "fault": words.Clip(fault.Error(), errorMax)})
+	return n.suspended("the hook could not handle a tool call", nil, map[string]any{"verdict": verdictWithheld, "fault": format.Clip(fault.Error(), errorMax)})
 }
 
 // results returns the steps that record a finished call. The first step is the call, unless it is in the ledger already. The last is its result.

@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // recordWithin limits how long a call may wait for file locks. Agents wait longer for an answer.
@@ -57,8 +57,10 @@ func (g *Governor) report(ctx context.Context, c *Call, do func(context.Context,
 	ctx, cancel := context.WithTimeout(ctx, recordWithin)
 	defer cancel()
 	if err = do(ctx, now); err != nil {
-		now.log(&LogLine{ID: newLogID(), At: timeText(began), Agent: agentName(c.Agent), Session: c.Session, Tool: c.Tool,
-			Error: words.Clip(cmp.Or(c.Event, "result")+": "+err.Error(), errorMax)})
+		now.log(&LogLine{
+			ID: newLogID(), At: timeText(began), Agent: agentName(c.Agent), Session: c.Session, Tool: c.Tool,
+			Error: format.Clip(cmp.Or(c.Event, "result")+": "+err.Error(), errorMax),
+		})
 	}
 	return err
 }

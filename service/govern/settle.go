@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -147,7 +147,7 @@ func (d *submitter) escalate(l *lane, w *work, refusal error, hasEntry bool) {
 
 // replace gives up the undecided steps of an item. The next round signs a stand-in for them.
 func (d *submitter) replace(l *lane, w *work, why error) error {
-	w.Problem = words.Clip(why.Error(), errorMax)
+	w.Problem = format.Clip(why.Error(), errorMax)
 	if w.unstored { // its call waits for the answer, and will not run
 		return d.finish(w)
 	}
@@ -200,7 +200,7 @@ func (l *lane) proofOf(to string, r *client.Receipt) Proof {
 		p.approver = r.Ruling.Approver
 	}
 	if !r.Accepted() {
-		p.Message = words.Clip(r.Message, errorMax)
+		p.Message = format.Clip(r.Message, errorMax)
 	}
 	return p
 }

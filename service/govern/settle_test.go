@@ -23,9 +23,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 )
 
 // ending is what becomes of a record.
@@ -208,7 +208,7 @@ func tryRefusal(t *testing.T, proxy *refuser) {
 // refuser is a proxy in front of a node that answers in its place.
 type refuser struct {
 	t    *testing.T
-	node *testnode.Node
+	node *nodetest.Node
 	refusal
 	reason     string
 	everything bool // it refuses to open any session, so no stand-in helps

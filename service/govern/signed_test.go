@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/service/hook/relay"
 )
 
 func succeed(t testing.TB, errs ...error) {
@@ -84,7 +84,7 @@ func TestUnsignedChangesAreNotInForce(t *testing.T) {
 		{SettingApprover, func(h *Governor) error { return plant(h, FileApprover, "another") }},
 		{SettingApprover, func(h *Governor) error { return plant(h, FileApprover+".pub", "another") }},
 		{SettingApprover, func(h *Governor) error {
-			return errors.Join(os.Remove(h.ApproverPath()), os.Remove(h.path(relay.FileSigned)))
+			return errors.Join(os.Remove(h.ApproverPath()), os.Remove(h.path(userhome.FileSigned)))
 		}},
 	} {
 		h, key := signedHome(t, Observe)
@@ -108,9 +108,9 @@ func TestUnsignedChangesAreNotInForce(t *testing.T) {
 func TestOlderSignaturesDoNotCount(t *testing.T) {
 	h, key := signedHome(t, Observe)
 	config, err1 := os.ReadFile(h.path(FileConfig))
-	signed, err2 := os.ReadFile(h.path(relay.FileSigned))
+	signed, err2 := os.ReadFile(h.path(userhome.FileSigned))
 	succeed(t, err1, err2, h.Configure(func(c *Config) { c.Mode = Enforce }))
-	succeed(t, plant(h, FileConfig, string(config)), plant(h, relay.FileSigned, string(signed)))
+	succeed(t, plant(h, FileConfig, string(config)), plant(h, userhome.FileSigned, string(signed)))
 	if !denies(t, h) || !slices.Equal(unsignedIn(t, h), []string{SettingMode}) {
 		t.Error("the home's older files are in force")
 	}
@@ -135,7 +135,7 @@ func TestAnotherKeyCannotSign(t *testing.T) {
 	succeed(t, err)
 	public := other.Public()
 	for _, claimed := range [][]byte{public[:], h.signed.file.Key} {
-		if succeed(t, writeJSON(h.path(relay.FileSigned), signedFile{Key: claimed, Signed: text, Signature: signature[:]}, false)); !denies(t, h) {
+		if succeed(t, writeJSON(h.path(userhome.FileSigned), signedFile{Key: claimed, Signed: text, Signature: signature[:]}, false)); !denies(t, h) {
 			t.Error("the signature of another key counts")
 		}
 	}
@@ -182,7 +182,7 @@ func TestVariableDoesNotReplaceSignedSettings(t *testing.T) {
 	signedHome(t, Enforce)
 	other := newHome(t)
 	succeed(t, other.Configure(func(c *Config) { c.Mode = Observe }))
-	t.Setenv(relay.EnvHome, other.Dir)
+	t.Setenv(userhome.Env, other.Dir)
 	if !denies(t, &Governor{}) { // a hook without --home
 		t.Error("the variable chooses a home that only observes")
 	}

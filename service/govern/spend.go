@@ -13,7 +13,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/budget"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -171,7 +171,7 @@ func (g *Governor) withinLimits(ctx context.Context, c *Call, t *ModelTicket, r 
 		err = g.putDenial(ctx, c, t.note, step, denial{}, itemWithheld)
 	}
 	if r.Micros = time.Since(t.began).Microseconds(); err != nil {
-		r.Error = words.Clip(err.Error(), errorMax)
+		r.Error = format.Clip(err.Error(), errorMax)
 	} else {
 		d.Record = r.ID
 	}

@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 )
 
 const skipsCheck = "git commit --no-verify -m x"
@@ -35,7 +35,7 @@ func commandIn(t *testing.T, agent, folder, command string) *Call {
 }
 
 // approveAlways signs a standing approval of the rule check-skipped for the agents "a" and "b".
-func approveAlways(t *testing.T, n *testnode.Node, h *Governor, project string) *Standing {
+func approveAlways(t *testing.T, n *nodetest.Node, h *Governor, project string) *Standing {
 	t.Helper()
 	c, err1 := client.New(client.Config{URLs: []string{n.URL}})
 	s, err2 := h.NewStanding("check-skipped", project, "")

@@ -13,14 +13,14 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // laptopOf returns a home whose approver has signed the default rules.
-func laptopOf(t *testing.T, n *testnode.Node) *Governor {
+func laptopOf(t *testing.T, n *nodetest.Node) *Governor {
 	t.Helper()
 	home, key := signedHome(t, Enforce)
 	succeed(t, home.Configure(func(c *Config) { c.Nodes = []string{n.URL} }))
@@ -28,10 +28,10 @@ func laptopOf(t *testing.T, n *testnode.Node) *Governor {
 	return home
 }
 
-// containerOf returns a home that has pinned a document with the rules of [testfed.Rules].
-func containerOf(t *testing.T, n *testnode.Node) *Governor {
+// containerOf returns a home that has pinned a document with the rules of [fsmtest.Rules].
+func containerOf(t *testing.T, n *nodetest.Node) *Governor {
 	t.Helper()
-	pinned := testfed.New(1, 1, testfed.Rules).Document
+	pinned := fsmtest.New(1, 1, fsmtest.Rules).Document
 	target, err := url.Parse(n.URL)
 	succeed(t, err)
 
@@ -45,7 +45,7 @@ func containerOf(t *testing.T, n *testnode.Node) *Governor {
 	t.Cleanup(node.Close)
 
 	pin := fmt.Sprintf("%x", pinned.Digest())
-	home, err := OpenAlone(t.TempDir()+"/volume", []string{node.URL}, pin, "shop.bot", testfed.Key("bot"))
+	home, err := OpenAlone(t.TempDir()+"/volume", []string{node.URL}, pin, "shop.bot", fsmtest.Key("bot"))
 	succeed(t, err)
 	return home
 }
@@ -58,7 +58,7 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 	every := func(effect.Rule) bool { return true }
 
 	for name, c := range map[string]struct {
-		open    func(*testing.T, *testnode.Node) *Governor
+		open    func(*testing.T, *nodetest.Node) *Governor
 		removed func(effect.Rule) bool // from the region's rules
 		rule    string
 	}{

@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/govern"
 )
 
@@ -211,7 +211,7 @@ func (h *History) add(in Interruption) {
 		at, r.Rules = len(r.Rules), append(r.Rules, &RuleCount{Rule: in.Rule, Verdict: in.Verdict})
 	}
 	rule, shown := r.Rules[at], map[string]bool{}
-	in.Command = words.Clip(in.Command, exampleBytesMax)
+	in.Command = format.Clip(in.Command, exampleBytesMax)
 	rule.Count, rule.Examples = rule.Count+1, append(rule.Examples, in)
 	slices.SortFunc(rule.Examples, latestFirst)
 	rule.Examples = slices.DeleteFunc(rule.Examples, func(e Interruption) bool {

@@ -14,6 +14,7 @@ import (
 	"net"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/hook/relay"
@@ -21,7 +22,7 @@ import (
 
 // Options are the inputs of [Run].
 type Options struct {
-	Dir      string           // the home; default: [relay.HookHome]
+	Dir      string           // the home; default: [userhome.ForHook]
 	Governor *govern.Governor // of that home; if it is nil, Run opens one
 	// Caller is the hook's process. If it does not name the CLI, Run recognises the CLI by the event.
 	Caller relay.Caller
@@ -100,7 +101,7 @@ func (o *Options) answer(ctx context.Context, e *agentcli.Event, versions *agent
 
 func (o *Options) open() (err error) {
 	if o.Dir == "" {
-		if o.Dir, err = relay.HookHome(o.Caller.CLI); err != nil {
+		if o.Dir, err = userhome.ForHook(o.Caller.CLI); err != nil {
 			return err
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/memory"
 )
@@ -17,7 +17,7 @@ func memoriesFor(c *govern.Call) func(context.Context, *govern.Governor) []gover
 		// A laptop is often offline, and the session starts all the same.
 		all, _ := memory.New(g, c.Agent, c.Folder).Recall(ctx, "", govern.NotesMax, memory.ScopeProject, memory.ScopePerson)
 		for i := range all {
-			all[i].Text = words.Clip(all[i].Text, noteTextBytesMax)
+			all[i].Text = format.Clip(all[i].Text, noteTextBytesMax)
 			notes = append(notes, govern.Note{ID: all[i].ID, Line: strings.TrimSpace(memory.Quote(all[i]))})
 		}
 		return notes

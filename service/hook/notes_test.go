@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/sdk/go/testnode"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/memory"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 //test:e2e
@@ -19,7 +19,7 @@ func TestNewSessionGetsMemories(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	n, err := testnode.Start(t.Context(), testfed.Lenient)
+	n, err := nodetest.Start(t.Context(), fsmtest.Lenient)
 	must(err)
 	defer func() { must(n.Stop()) }()
 	g, err := govern.Open(t.TempDir() + "/home")

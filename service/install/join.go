@@ -8,8 +8,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node/discover"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/service"
@@ -163,7 +163,7 @@ func (h *installation) agreesToDivert(ctx context.Context, from, to string) (boo
 	if err != nil || len(s.Unsent) == 0 {
 		return err == nil, err
 	}
-	h.User.Note("Waiting for %s: %s. They would go to %s instead.", from, words.Count(len(s.Unsent), "record", "records"), to)
+	h.User.Note("Waiting for %s: %s. They would go to %s instead.", from, format.Count(len(s.Unsent), "record", "records"), to)
 	h.User.Note("If the region's servers have changed, `bizra join ADDRESS` with a new address delivers them.")
 	return h.User.Agree("Send them to "+to+"?", usage.Errorf("nothing changed: %s would never get these records: confirm it with --yes", from))
 }

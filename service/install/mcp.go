@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/hook/agentcli"
 	"github.com/bizra/bizra/service/userdir"
 )
@@ -29,7 +29,7 @@ func (u *upRun) offerToWrap() ([]*agentcli.MCPClient, error) {
 	var text strings.Builder
 	for _, c := range clients {
 		if len(c.Unwrapped) > 0 {
-			fmt.Fprintf(&text, "\n  %-14s %s: %q", c.Title, words.Tilde(c.File), c.Unwrapped)
+			fmt.Fprintf(&text, "\n  %-14s %s: %q", c.Title, format.Tilde(c.File), c.Unwrapped)
 		}
 	}
 	if text.Len() == 0 || !u.Terminal || u.Yes {

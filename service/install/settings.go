@@ -10,8 +10,8 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/localapi"
@@ -92,7 +92,7 @@ func (h Config) settingsKey(g *govern.Governor) (pci.Signer, error) {
 		return nil, govern.ErrOtherApprover
 	}
 	key, err := localapi.OpenApprover(g.ApproverPath(), func() ([]byte, error) {
-		return h.User.Passphrase("passphrase of " + words.Tilde(g.ApproverPath()) + ": ")
+		return h.User.Passphrase("passphrase of " + format.Tilde(g.ApproverPath()) + ": ")
 	})
 	if err != nil {
 		return nil, fmt.Errorf("this change needs your signature: %w", err)
@@ -153,7 +153,7 @@ func AddBackend(cfg Config, g *govern.Governor, name, tier, address string) erro
 		return err
 	}
 	if text, err = models.Add(text, name, tier, address); err != nil {
-		return fmt.Errorf("add the backend to %s: %w", words.Tilde(path), err)
+		return fmt.Errorf("add the backend to %s: %w", format.Tilde(path), err)
 	}
 	return cfg.changeSigned(g, func() error { return errors.Join(durable.Replace(path, text), g.Reload()) }, govern.SettingModels)
 }

@@ -14,19 +14,19 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
-	"github.com/bizra/bizra/internal/userfile"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/enroll"
-	"github.com/bizra/bizra/node/found"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook/agentcli"
-	"github.com/bizra/bizra/service/hook/relay"
 	"github.com/bizra/bizra/service/team"
 	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 // UpOptions are the choices for [Up].
@@ -88,7 +88,7 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 		return nil, err
 	}
 	if err := os.MkdirAll(string(cfg.Dir), userdir.DirMode); err != nil {
-		return nil, fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, relay.EnvHome)
+		return nil, fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, userhome.Env)
 	}
 	if err := u.repair(); err != nil {
 		return nil, err
@@ -145,7 +145,7 @@ func (u *upRun) ask() (bool, error) {
 		}
 		var files []string
 		for _, path := range c.install.Files() {
-			files = append(files, words.Tilde(path))
+			files = append(files, format.Tilde(path))
 		}
 		fmt.Fprintf(&text, "  %-12s %s\n", c.Title, strings.Join(files, ", "))
 	}
@@ -260,7 +260,7 @@ func (u *upRun) configureHooks() error {
 // bootstrapRegion creates the home of a region with this machine as the only voter. The approver is its operator. Without an approver,
 // nobody has the operator's key.
 func (h Config) bootstrapRegion() error {
-	f, err := found.Open(userdir.LocalRegion, found.Shape{Voters: 1}, userdir.LocalRegion) // only this user can reach the region
+	f, err := bootstrap.Open(userdir.LocalRegion, bootstrap.Shape{Voters: 1}, userdir.LocalRegion) // only this user can reach the region
 	if err != nil {
 		return err
 	}
@@ -300,7 +300,7 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 		if err := os.Rename(region, closed); err != nil {
 			return fmt.Errorf("put the old ledger away: %w", err)
 		}
-		u.User.Note("A new ledger begins, in which you can approve calls. The old one is kept in %s.", words.Tilde(closed))
+		u.User.Note("A new ledger begins, in which you can approve calls. The old one is kept in %s.", format.Tilde(closed))
 		return u.bootstrapRegion()
 	}
 	joined, err := team.Read(u.Dir)
@@ -349,7 +349,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 		r.Advice = append(r.Advice, advice)
 	}
 	if _, err := exec.LookPath("bizra"); err != nil {
-		r.Advice = append(r.Advice, fmt.Sprintf("add %s to your PATH, so that your shell finds `bizra`", words.Tilde(u.Dir.Path(userdir.Programs))))
+		r.Advice = append(r.Advice, fmt.Sprintf("add %s to your PATH, so that your shell finds `bizra`", format.Tilde(u.Dir.Path(userdir.Programs))))
 	}
 	if r.MCP, err = u.findMCPClients(); err != nil {
 		return nil, err
@@ -362,7 +362,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 	if purge {
 		if dir := enroll.Running(cfg.Dir.Path(userdir.Nodes)); dir != "" {
-			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: stop that `bizra node` first", words.Tilde(dir))
+			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: stop that `bizra node` first", format.Tilde(dir))
 		}
 		unattended := fmt.Errorf("--purge deletes %v with all records and keys, and there is no terminal to ask you: confirm with --yes", cfg.Dir)
 		if agreed, err := cfg.User.Agree(fmt.Sprintf("Delete %v with all records and keys?", cfg.Dir), unattended); err != nil || !agreed {

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -37,7 +37,7 @@ func WaitingCall(h *govern.Governor, id string) (*govern.ApprovalRequest, error)
 		return nil, cmp.Or(err, fmt.Errorf("%w: `bizra approvals` lists the waiting calls", missing))
 	}
 	if w, err = h.WaitingCall(attempt.Waiting); err != nil {
-		return nil, fmt.Errorf("%w: `bizra log show %s` says what became of it", missing, words.Shell(id))
+		return nil, fmt.Errorf("%w: `bizra log show %s` says what became of it", missing, format.Shell(id))
 	}
 	return w, nil
 }
@@ -95,7 +95,7 @@ func ApproverID(public [32]byte) string { return "approver-" + hex.EncodeToStrin
 func OpenApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	key, err := keyfile.OpenProtected(path, ask)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("there is no approver key %s: create one with `bizra up --approver`, or name another with --key", words.Tilde(path))
+		return nil, fmt.Errorf("there is no approver key %s: create one with `bizra up --approver`, or name another with --key", format.Tilde(path))
 	}
 	return key, err
 }

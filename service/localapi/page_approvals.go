@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/service/govern"
@@ -25,8 +25,8 @@ func (a pageApprovals) Waiting(context.Context) ([]page.Waiting, error) {
 	list := make([]page.Waiting, 0, len(all))
 	for _, w := range all {
 		_, agent, _ := strings.Cut(w.AgentID, ".") // all agents here have the same prefix, the machine's name
-		p := page.Waiting{ID: w.ID, Agent: agent, Folder: words.Tilde(w.Folder), Tool: w.Tool, Effects: w.Effects, Rule: w.Rule, Message: w.Message, Ends: w.Ends(), Approved: w.Approved(), Once: w.Once}
-		p.Digest, p.Project = w.Digest(), words.Tilde(w.RealProject)
+		p := page.Waiting{ID: w.ID, Agent: agent, Folder: format.Tilde(w.Folder), Tool: w.Tool, Effects: w.Effects, Rule: w.Rule, Message: w.Message, Ends: w.Ends(), Approved: w.Approved(), Once: w.Once}
+		p.Digest, p.Project = w.Digest(), format.Tilde(w.RealProject)
 		if err := a.home.Check(w); err != nil {
 			p.Warning = "Warning: " + err.Error() + "."
 		} else if w.Ending {

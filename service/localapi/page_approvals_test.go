@@ -16,14 +16,14 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/hook"
 	"github.com/bizra/bizra/service/hook/relay"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const deskPassphrase = "correct horse battery"
@@ -32,7 +32,7 @@ const deskPassphrase = "correct horse battery"
 type approvalDesk struct {
 	t     *testing.T
 	home  *govern.Governor
-	node  *testnode.Node
+	node  *nodetest.Node
 	pages http.Handler
 	calls int
 }
@@ -47,7 +47,7 @@ func newApprovalDesk(t *testing.T) *approvalDesk {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := testnode.Start(t.Context(), testfed.Lenient, func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{key.Public()} })
+	n, err := nodetest.Start(t.Context(), fsmtest.Lenient, func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{key.Public()} })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/pci"
@@ -30,10 +30,12 @@ const (
 // LocalPages returns the configuration of the pages about this machine's agents. region configures their client for the region.
 func LocalPages(calls *calllog.Log, region client.Config) page.Config {
 	g, dir := calls.Governor, userdir.Dir(calls.Governor.Dir)
-	cfg := page.Config{Region: g.Connect(region), Calls: checkedCalls{calls}, Approvals: pageApprovals{g, region.UserAgent},
-		Backends: backendsOf(g), Memories: memory.OfPerson(g, ""), Unreachable: "Run `bizra up`, or `bizra status` to see why."}
+	cfg := page.Config{
+		Region: g.Connect(region), Calls: checkedCalls{calls}, Approvals: pageApprovals{g, region.UserAgent},
+		Backends: backendsOf(g), Memories: memory.OfPerson(g, ""), Unreachable: "Run `bizra up`, or `bizra status` to see why.",
+	}
 	if dir.Has(userdir.Region, home.FileDocument) && !dir.Has(govern.FileTeam) {
-		cfg.Document = words.Path(dir.Path(userdir.Region, home.FileDocument))
+		cfg.Document = format.Path(dir.Path(userdir.Region, home.FileDocument))
 	}
 	return cfg
 }

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func noError(t *testing.T, err error) {
@@ -23,7 +23,7 @@ func noError(t *testing.T, err error) {
 // governed starts a session with a real governor and region. approve signs one use of the call that an answer names.
 func governed(t *testing.T, bases ...string) (s *session, results func() string, approve func(answer string)) {
 	t.Helper()
-	n, err := testnode.Start(t.Context(), testfed.Lenient)
+	n, err := nodetest.Start(t.Context(), fsmtest.Lenient)
 	noError(t, err)
 	t.Cleanup(func() { noError(t, n.Stop()) })
 	g, err := govern.Open(t.TempDir() + "/home")

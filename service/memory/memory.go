@@ -18,7 +18,7 @@ import (
 
 	form "github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -204,7 +204,7 @@ func (s *Store) showFolders(list []wire.Memory) {
 
 func (s *Store) showFolder(m *wire.Memory) {
 	if name, ok := strings.CutPrefix(m.Scope, form.ProjectPrefix); ok && s.person {
-		m.Scope = form.ProjectPrefix + cmp.Or(words.Tilde(s.governor.ProjectFolder(name)), name)
+		m.Scope = form.ProjectPrefix + cmp.Or(format.Tilde(s.governor.ProjectFolder(name)), name)
 	}
 }
 

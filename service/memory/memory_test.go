@@ -10,15 +10,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/service/govern"
 )
 
-func start(t *testing.T) (*testnode.Node, *govern.Governor) {
+func start(t *testing.T) (*nodetest.Node, *govern.Governor) {
 	t.Helper()
-	n, err := testnode.Start(t.Context())
+	n, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -114,7 +114,7 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 		trade := fmt.Sprintf("--price %s --key %s --agent-id %s", market.FormatCredits(price), keyFileMark, agentID)
 		return nil, refuse(http.StatusPaymentRequired, "owner %s has no licence for inference. Get one with `bizra market issue inference 1 %s`. "+
 			"If no unit is free, choose from `bizra market licences --resource inference`, and run `bizra market buy LICENCE %[2]s`. "+
-			"An operator grants credits with `bizra market pay %s 100 --operator-key FILE`", a.Owner, trade, words.Shell(a.Owner))
+			"An operator grants credits with `bizra market pay %s 100 --operator-key FILE`", a.Owner, trade, format.Shell(a.Owner))
 	}
 	return licences, nil
 }

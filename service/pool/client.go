@@ -17,10 +17,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/service/gateway/dialect"
+	"github.com/bizra/bizra/service/models/dialect"
 	"github.com/bizra/bizra/service/pool/receipt"
 )
 
@@ -203,7 +203,7 @@ func (c *Call) ask(ctx context.Context, s network.Stream) (*http.Response, error
 
 // refused returns a refusal as an error of the call's API.
 func (c *Call) refused(r *reply) *http.Response {
-	message := strings.ReplaceAll(r.Refusal, keyFileMark, words.Shell(c.KeyFile))
+	message := strings.ReplaceAll(r.Refusal, keyFileMark, format.Shell(c.KeyFile))
 	return reply{Status: r.Status}.response(io.NopCloser(bytes.NewReader(dialect.ErrorJSON(c.hello.API, r.Status, message))))
 }
 
@@ -212,8 +212,10 @@ func (r reply) response(body io.ReadCloser) *http.Response {
 	if r.Events {
 		media = "text/event-stream"
 	}
-	return &http.Response{StatusCode: r.Status, Status: fmt.Sprint(r.Status, " ", http.StatusText(r.Status)),
-		Header: http.Header{"Content-Type": {media}}, Body: body, ContentLength: -1}
+	return &http.Response{
+		StatusCode: r.Status, Status: fmt.Sprint(r.Status, " ", http.StatusText(r.Status)),
+		Header: http.Header{"Content-Type": {media}}, Body: body, ContentLength: -1,
+	}
 }
 
 // body reads the parts of an answer.

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/service/gateway/dialect"
 	"github.com/bizra/bizra/service/models"
+	"github.com/bizra/bizra/service/models/dialect"
 	"github.com/bizra/bizra/service/pool/receipt"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/service/gateway/dialect"
 	"github.com/bizra/bizra/service/models"
+	"github.com/bizra/bizra/service/models/dialect"
 	"github.com/bizra/bizra/service/pool/receipt"
 )
 

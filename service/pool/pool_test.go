@@ -22,8 +22,8 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/gateway/dialect"
 	"github.com/bizra/bizra/service/models"
+	"github.com/bizra/bizra/service/models/dialect"
 	"github.com/bizra/bizra/service/pool/receipt"
 )
 

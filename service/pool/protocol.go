@@ -10,7 +10,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/protocol"
 
-	"github.com/bizra/bizra/service/gateway/dialect"
+	"github.com/bizra/bizra/service/models/dialect"
 )
 
 // Protocol has one request on each stream. It is not HTTP, so a caller can name no path and no header.

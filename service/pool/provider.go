@@ -20,7 +20,7 @@ import (
 
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/service/gateway/dialect"
+	"github.com/bizra/bizra/service/models/dialect"
 	"github.com/bizra/bizra/service/pool/receipt"
 )
 
@@ -66,8 +66,10 @@ func Share(cfg Config) (*Provider, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Provider{cfg: cfg, host: h, strangers: allowance{rate: rate.NewLimiter(strangerPerSecond, requestBurst)},
-		known: map[peer.ID]*allowance{}, inUse: map[int64]int64{}, freed: make(chan struct{})}
+	p := &Provider{
+		cfg: cfg, host: h, strangers: allowance{rate: rate.NewLimiter(strangerPerSecond, requestBurst)},
+		known: map[peer.ID]*allowance{}, inUse: map[int64]int64{}, freed: make(chan struct{}),
+	}
 	h.SetStreamHandler(Protocol, p.handle)
 	return p, nil
 }

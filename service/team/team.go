@@ -19,7 +19,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/durable"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/discover"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -105,15 +105,17 @@ func (t *Team) nodes() ([]peer.AddrInfo, error) {
 }
 
 func (t *Team) policy() client.Policy {
-	return client.Policy{PolicyHash: t.Parsed.Constitution.PolicyHash(), Federation: t.Parsed.Name, Region: t.Region, Document: t.Parsed.Version,
-		DocumentDigest: fmt.Sprintf("%x", t.Parsed.Digest()), Constitution: t.Parsed.Constitution.Canonical()}
+	return client.Policy{
+		PolicyHash: t.Parsed.Constitution.PolicyHash(), Federation: t.Parsed.Name, Region: t.Region, Document: t.Parsed.Version,
+		DocumentDigest: fmt.Sprintf("%x", t.Parsed.Digest()), Constitution: t.Parsed.Constitution.Canonical(),
+	}
 }
 
 // CheckSigned returns an error if the user has not signed where the records go.
 func CheckSigned(dir userdir.Dir) error {
 	g, err := govern.Open(string(dir))
 	if err == nil && slices.ContainsFunc(g.Unsigned(nil), func(c govern.Change) bool { return c.Setting == govern.SettingTeam }) {
-		return fmt.Errorf("%s was changed without your signature, so the records wait: undo that, or accept it with `bizra hook sign`", words.Tilde(dir.Path(govern.FileTeam)))
+		return fmt.Errorf("%s was changed without your signature, so the records wait: undo that, or accept it with `bizra hook sign`", format.Tilde(dir.Path(govern.FileTeam)))
 	}
 	return err
 }

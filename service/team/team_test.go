@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/service/userdir"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestATeamKeyThatCannotBeRemoved: the error names only the cause. An attempt to save would add the advice to choose another name.
@@ -26,9 +26,11 @@ func TestATeamKeyThatCannotBeRemoved(t *testing.T) {
 
 // FuzzTeam reads the file that says which region a laptop joined.
 func FuzzTeam(f *testing.F) {
-	document := testfed.New(2, 3).Document
-	good, err := json.Marshal(Team{Version: fileVersion, Addresses: []string{"/ip4/127.0.0.1/tcp/4420/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"},
-		Region: document.Regions[0].Name, Document: document.Canonical()})
+	document := fsmtest.New(2, 3).Document
+	good, err := json.Marshal(Team{
+		Version: fileVersion, Addresses: []string{"/ip4/127.0.0.1/tcp/4420/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"},
+		Region: document.Regions[0].Name, Document: document.Canonical(),
+	})
 	if err != nil {
 		f.Fatal(err)
 	}

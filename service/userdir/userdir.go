@@ -10,12 +10,12 @@ import (
 	"path/filepath"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/service/autostart"
 	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/hook/relay"
 )
 
 // Dir is the folder with all of a user's bizra files. Package govern has its own files in it.
@@ -45,7 +45,7 @@ const LocalRegion = "local"
 
 // Find returns the folder of this user, which need not exist.
 func Find() (Dir, error) {
-	dir, err := relay.HomeDir()
+	dir, err := userhome.Dir()
 	return Dir(dir), err
 }
 
@@ -95,7 +95,7 @@ func (d Dir) HasRegion() bool { return d.Has(Region, home.FileNode) }
 func (d Dir) Process() int { return autostart.Running(d.Path(ServiceLock)) }
 
 // String implements [fmt.Stringer].
-func (d Dir) String() string { return words.Tilde(string(d)) }
+func (d Dir) String() string { return format.Tilde(string(d)) }
 
 // IsDefault reports whether this is the home without BIZRA_HOME.
 func (d Dir) IsDefault() bool {
@@ -105,12 +105,14 @@ func (d Dir) IsDefault() bool {
 
 // Service describes the service. A home in BIZRA_HOME has its own service.
 func (d Dir) Service() autostart.Service {
-	s := autostart.Service{Name: "bizra", Description: "bizra: records what AI agents do", Program: d.Path(Programs, "bizra"),
-		Args: []string{"service"}, LockFile: d.Path(ServiceLock), LogFile: d.Path(ServiceLog)}
+	s := autostart.Service{
+		Name: "bizra", Description: "bizra: records what AI agents do", Program: d.Path(Programs, "bizra"),
+		Args: []string{"service"}, LockFile: d.Path(ServiceLock), LogFile: d.Path(ServiceLog),
+	}
 	if !d.IsDefault() {
 		sum := sha256.Sum256([]byte(d))
 		s.Name += "-" + hex.EncodeToString(sum[:4])
-		s.Env = []string{relay.EnvHome + "=" + string(d)}
+		s.Env = []string{userhome.Env + "=" + string(d)}
 	}
 	return s
 }

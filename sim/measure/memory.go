@@ -13,8 +13,8 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"golang.org/x/sys/unix"
 
+	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/sim"
-	"github.com/bizra/bizra/test/kit/proc"
 )
 
 // GiB is the unit in which users give memory.

@@ -11,8 +11,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/bizra/bizra/internal/words"
-	"github.com/bizra/bizra/node/page/look"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/page/theme"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -28,11 +28,11 @@ var (
 // render writes a template of page.html.
 func render(w io.Writer, name string, data any) error {
 	t, err := template.New("report").Funcs(template.FuncMap{
-		"css": func() template.CSS { return template.CSS(look.CSS()) }, //nolint:gosec // our own stylesheet
+		"css": func() template.CSS { return template.CSS(theme.CSS()) }, //nolint:gosec // our own stylesheet
 		"n":   func(n any) string { return sprintf("%d", n) },
 		"pct": func(part float64) string { return fmt.Sprintf("%.1f%%", 100*part) },
 		"of":  func(part, all int) float64 { return float64(part) / float64(max(1, all)) },
-		"ms":  ms, "size": size, "duration": duration, "percent": percent, "sprintf": sprintf, "capital": words.Capital, "count": count, "share": share, "list": words.List,
+		"ms":  ms, "size": size, "duration": duration, "percent": percent, "sprintf": sprintf, "capital": format.Capital, "count": count, "share": share, "list": format.List,
 	}).Parse(page)
 	if err != nil {
 		return fmt.Errorf("report: page: %w", err)
@@ -159,11 +159,11 @@ func (d *drawn) fits(p place, side int) bool {
 // plot is several lines on the same axes.
 type plot struct {
 	Title, Text, Unit string // Unit is that of X
-	Lines             []look.Chart
+	Lines             []theme.Chart
 	Marks             []mark
 	Dots              []dot
-	xTicks            []look.Tick // nil: round numbers
-	most              look.Point
+	xTicks            []theme.Tick // nil: round numbers
+	most              theme.Point
 }
 
 // mark highlights a range of X, or with a text a single value.
@@ -174,21 +174,21 @@ type mark struct {
 
 // dot is a single measurement.
 type dot struct {
-	look.Point
+	theme.Point
 	Class, Text string
 }
 
 func addLine[T any](p *plot, name, class string, items []T, point func(T) (x, y float64)) {
-	c := look.Chart{Label: name, Class: class, Height: 170}
+	c := theme.Chart{Label: name, Class: class, Height: 170}
 	for _, item := range items {
 		x, y := point(item)
-		c.Points, p.most = append(c.Points, look.Point{X: x, Y: y}), look.Point{X: max(p.most.X, x), Y: max(p.most.Y, y)}
+		c.Points, p.most = append(c.Points, theme.Point{X: x, Y: y}), theme.Point{X: max(p.most.X, x), Y: max(p.most.Y, y)}
 	}
 	p.Lines = append(p.Lines, c)
 }
 
 // ticks returns round numbers from 0 to at least most.
-func ticks(most float64, unit string) (list []look.Tick) {
+func ticks(most float64, unit string) (list []theme.Tick) {
 	most = cmp.Or(most, 1)
 	step := math.Pow(10, math.Floor(math.Log10(most))-1)
 	for _, factor := range []float64{2, 2.5, 2, 2, 2.5} {
@@ -197,7 +197,7 @@ func ticks(most float64, unit string) (list []look.Tick) {
 		}
 	}
 	for i := range int(math.Ceil(most/step)) + 1 {
-		list = append(list, look.Tick{At: float64(i) * step, Text: sprintf("%v", math.Round(float64(i)*step*1000)/1000)})
+		list = append(list, theme.Tick{At: float64(i) * step, Text: sprintf("%v", math.Round(float64(i)*step*1000)/1000)})
 	}
 	last := len(list) - 1
 	if list[last].Text += unit; unit != "" && last > 3 && len(list[last].Text) > 6 {
@@ -207,7 +207,7 @@ func ticks(most float64, unit string) (list []look.Tick) {
 }
 
 // Layers returns the lines with common axes. The first one draws the grid.
-func (p *plot) Layers() []look.Chart {
+func (p *plot) Layers() []theme.Chart {
 	x, y := ticks(p.most.X, p.Unit), ticks(p.most.Y, "")
 	if p.xTicks != nil {
 		x = p.xTicks
@@ -230,7 +230,7 @@ func (d *drawn) drawSpread() {
 		return
 	}
 	p := &plot{
-		Title: "Nodes that have a certificate, in percent", Unit: " ms", most: look.Point{X: gossipTargetMS},
+		Title: "Nodes that have a certificate, in percent", Unit: " ms", most: theme.Point{X: gossipTargetMS},
 		Text:  sprintf("Over %s, from the moment each was complete.", count(d.Certificates, "certificate")),
 		Marks: []mark{{From: gossipTargetMS, Class: "wait", Text: "target"}},
 	}

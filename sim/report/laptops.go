@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // Laptops describes how the first region served its laptops.
@@ -35,6 +35,6 @@ func (l *Laptops) Facts() []Step {
 		{Title: "at once", Text: "Time to commit: " + seconds(l.AtOnceMS)},
 		{Title: "later", Text: "Time to commit: " + seconds(l.WorkingMS)},
 		{Title: "rules", Text: "Read again after: " + seconds(l.RulesAgeMS)},
-		{Title: "peak", Text: "Connections: " + words.List(peaks) + "."},
+		{Title: "peak", Text: "Connections: " + format.List(peaks) + "."},
 	}
 }

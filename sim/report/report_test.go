@@ -15,7 +15,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/bizra/bizra/node/page/look"
+	"github.com/bizra/bizra/node/page/theme"
 )
 
 // full returns a report in which every field is set.
@@ -155,7 +155,7 @@ func TestHTML(t *testing.T) {
 		t.Errorf("%d plots, want 3", n)
 	}
 	for _, want := range []string{
-		">99.5 %</b>", "<b>0.312</b>", "worked at once: 1 of 100", "<span>Budget tier</span>", look.CSS(),
+		">99.5 %</b>", "<b>0.312</b>", "worked at once: 1 of 100", "<span>Budget tier</span>", theme.CSS(),
 		"From Frankfurt, one certificate reached 1 of 3 places", "Sydney: 300 of 300 nodes after 128 ms", "Tokyo: 0 of 300 nodes<",
 	} {
 		if !strings.Contains(page, want) {

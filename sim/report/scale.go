@@ -7,7 +7,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/bizra/bizra/node/page/look"
+	"github.com/bizra/bizra/node/page/theme"
 )
 
 // Scale describes the tree of federations for a number of devices. Package scale computes it.
@@ -153,7 +153,7 @@ func (s *Scale) plots() (list []*plot) {
 			p.Text, names = "For a proof in a leaf. A run of a tree is drawn at its depth; it has shorter ledgers and fewer children.", names[:1]
 		}
 		for k, text := range []string{"1", "1,000", "a million", "a billion", "10¹²"} {
-			p.xTicks = append(p.xTicks, look.Tick{At: float64(3 * k), Text: text})
+			p.xTicks = append(p.xTicks, theme.Tick{At: float64(3 * k), Text: text})
 		}
 		for level, name := range names {
 			var trees [][]ScaleLevel
@@ -167,7 +167,7 @@ func (s *Scale) plots() (list []*plot) {
 		for _, r := range s.Runs {
 			if v := r.Measured.List()[i]; v > 0 {
 				class := map[bool]string{false: "ln bold", true: "m ink"}[r.Unseen]
-				p.Dots, p.most.Y = append(p.Dots, dot{look.Point{X: min(12, math.Log10(r.Devices)), Y: v}, class, r.Name + ": " + figure(v)}), max(p.most.Y, v)
+				p.Dots, p.most.Y = append(p.Dots, dot{theme.Point{X: min(12, math.Log10(r.Devices)), Y: v}, class, r.Name + ": " + figure(v)}), max(p.most.Y, v)
 			}
 		}
 		list = append(list, p)

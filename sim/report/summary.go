@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // Summary says in one sentence what happened. Whatever went wrong comes first.
@@ -30,7 +30,7 @@ func (r *Report) Summary() string {
 		return sprintf("The promise “%s” was broken, as the scenario expects: %s.", broken, cmp.Or(r.lied(), "see the faults"))
 	}
 
-	before := words.Capital(r.failed())
+	before := format.Capital(r.failed())
 	if len(r.Lies) > 0 {
 		before = "Among " + count(r.Nodes, "node") + ", "
 		if failed := r.failed(); failed != "" {
@@ -56,7 +56,7 @@ func (r *Report) Summary() string {
 	if r.status("survive") == StatusHeld {
 		did = append(did, "lost none")
 	}
-	return before + world + " " + words.List(did) + "."
+	return before + world + " " + format.List(did) + "."
 }
 
 // failed says what went wrong apart from lies, or returns "".
@@ -125,15 +125,19 @@ type Step struct {
 
 // Story returns three steps: the lie, its discovery and the conviction.
 func (r *Report) Story(l Lie) []Step {
-	steps := []Step{{sprintf("%.3f s: the lie", l.At), words.Capital(regions(l.Regions)) + " " + l.Did + ".", true},
+	steps := []Step{
+		{sprintf("%.3f s: the lie", l.At), format.Capital(regions(l.Regions)) + " " + l.Did + ".", true},
 		{"Not found", "No honest region raised an alarm.", false},
-		{"Not convicted", "No honest region recorded evidence, which takes two signed checkpoints that contradict each other.", false}}
+		{"Not convicted", "No honest region recorded evidence, which takes two signed checkpoints that contradict each other.", false},
+	}
 	if l.Found != nil {
-		steps[1] = Step{sprintf("%.3f s: found by %s", l.Found.At, l.FoundBy), words.Capital(l.Found.What) + ".", true}
+		steps[1] = Step{sprintf("%.3f s: found by %s", l.Found.At, l.FoundBy), format.Capital(l.Found.What) + ".", true}
 	}
 	if len(l.Convicted) > 0 {
-		steps[2] = Step{sprintf("%.3f s: convicted", l.ConvictedAt),
-			sprintf("%s honest regions have recorded evidence, and no longer sign for %s.", words.Capital(share(l.ConvictedBy, r.Honest())), words.List(l.Convicted)), true}
+		steps[2] = Step{
+			sprintf("%.3f s: convicted", l.ConvictedAt),
+			sprintf("%s honest regions have recorded evidence, and no longer sign for %s.", format.Capital(share(l.ConvictedBy, r.Honest())), format.List(l.Convicted)), true,
+		}
 	}
 	return steps
 }
@@ -180,8 +184,10 @@ func (r *Report) Targets() []Target {
 
 func (r *Report) nodesTarget() Target {
 	scale := float64(max(r.Nodes, nodesTarget))
-	t := Target{Name: "10,000 nodes", Verdict: Met, Measured: sprintf("%d", r.Nodes), Of: "nodes in one simulation", Value: float64(r.Nodes) / scale, Goal: nodesTarget / scale,
-		GoalText: "10,000", Note: sprintf("They form %s, with %d voters in all.", count(r.Regions, "region"), r.Voters)}
+	t := Target{
+		Name: "10,000 nodes", Verdict: Met, Measured: sprintf("%d", r.Nodes), Of: "nodes in one simulation", Value: float64(r.Nodes) / scale, Goal: nodesTarget / scale,
+		GoalText: "10,000", Note: sprintf("They form %s, with %d voters in all.", count(r.Regions, "region"), r.Voters),
+	}
 	switch {
 	case r.Tree != nil && r.Tree.NodesAlive < r.Nodes:
 		t.Verdict, t.Of, t.Note = NotTested, "nodes in several runs", "They were not alive at the same time."
@@ -247,8 +253,10 @@ func (s Spread) inTime() string {
 func (r *Report) gossipTarget() Target {
 	p99 := r.PropagationMS.P99
 	scale := 1.1 * max(p99, r.LimitMS, gossipTargetMS)
-	t := Target{Name: "Gossip under 100 ms worldwide", Verdict: Met, Measured: ms(p99) + " ms", Of: "to reach 99 % of the nodes", Value: p99 / scale, Goal: gossipTargetMS / scale,
-		GoalText: "target 100", Limit: r.LimitMS / scale, Note: r.distance()}
+	t := Target{
+		Name: "Gossip under 100 ms worldwide", Verdict: Met, Measured: ms(p99) + " ms", Of: "to reach 99 % of the nodes", Value: p99 / scale, Goal: gossipTargetMS / scale,
+		GoalText: "target 100", Limit: r.LimitMS / scale, Note: r.distance(),
+	}
 	switch s := r.Spread; {
 	case s.Pairs == 0:
 		return Target{Name: t.Name, Verdict: NotTested, Measured: "No", Of: "certificate spread", Note: "To test it, use a longer --duration."}
@@ -267,8 +275,10 @@ func (r *Report) giniTarget() Target {
 	if r.Gini == nil {
 		return Target{Name: name, Verdict: NotTested, Measured: "No", Of: "honest market had work", Note: "To test it, run bizra-sim without a scenario."}
 	}
-	t := Target{Name: name, Verdict: Met, Measured: r.gini(), Of: "in the most unequal market", Value: min(1, *r.Gini/scale), Goal: giniMost / scale, GoalText: "at most 0.35",
-		Note: r.refusals("gini", "The market refused %s for exceeding the limit.", "trade")}
+	t := Target{
+		Name: name, Verdict: Met, Measured: r.gini(), Of: "in the most unequal market", Value: min(1, *r.Gini/scale), Goal: giniMost / scale, GoalText: "at most 0.35",
+		Note: r.refusals("gini", "The market refused %s for exceeding the limit.", "trade"),
+	}
 	if *r.Gini > giniMost || r.status("Gini") == StatusBroken {
 		t.Verdict, t.Note = Missed, "The limit is 0.35, after each epoch and at the end."
 	} else if r.status("Gini") == StatusNotChecked {
@@ -283,8 +293,10 @@ func (r *Report) fateTarget() Target {
 	if r.FatePassRate == nil {
 		return Target{Name: name, Verdict: NotTested, Measured: "No", Of: "valid step was judged", Note: "To test it, run bizra-sim without a scenario."}
 	}
-	t := Target{Name: name, Verdict: Met, Measured: sprintf("%v %%", math.Floor(1e4**r.FatePassRate)/100), Of: sprintf("of %d valid steps passed", r.FateJudged),
-		Value: *r.FatePassRate, Goal: 1, GoalText: "100 %", Note: r.refusals("fate", "FATE refused %s made to fail it.", "step")}
+	t := Target{
+		Name: name, Verdict: Met, Measured: sprintf("%v %%", math.Floor(1e4**r.FatePassRate)/100), Of: sprintf("of %d valid steps passed", r.FateJudged),
+		Value: *r.FatePassRate, Goal: 1, GoalText: "100 %", Note: r.refusals("fate", "FATE refused %s made to fail it.", "step"),
+	}
 	if *r.FatePassRate < 1 {
 		t.Verdict, t.Note = Missed, "The limit is 100 %."
 	}
@@ -320,5 +332,5 @@ func regions(names []string) string {
 	if len(names) == 1 {
 		return "region " + names[0]
 	}
-	return "regions " + words.List(names)
+	return "regions " + format.List(names)
 }

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // BenchmarkFollow measures the processor time that a node spends on adding an allowed call from its ledger to its index.
@@ -25,17 +25,19 @@ func BenchmarkFollow(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	n, err := testnode.Start(ctx, testfed.Lenient)
+	n, err := nodetest.Start(ctx, fsmtest.Lenient)
 	must(err)
 	defer n.Stop()
 	c, err := client.New(client.Config{URLs: []string{n.URL}})
 	must(err)
 	defer c.Close()
-	r, err := c.OpenSession(ctx, "s1", client.Sender{Key: testfed.Key("builder"), AgentID: "ada.builder"})
+	r, err := c.OpenSession(ctx, "s1", client.Sender{Key: fsmtest.Key("builder"), AgentID: "ada.builder"})
 	must(err)
 	for i := range calls {
-		must(r.Add(client.Finished{Action: client.Action{Operation: "use_bash", Type: "execute", Description: "A call of a test.",
-			Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}}, Input: map[string]any{"command": fmt.Sprint("go test ./part", i)}}}))
+		must(r.Add(client.Finished{Action: client.Action{
+			Operation: "use_bash", Type: "execute", Description: "A call of a test.",
+			Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}}, Input: map[string]any{"command": fmt.Sprint("go test ./part", i)},
+		}}))
 	}
 	_, err = r.Flush(ctx)
 	must(err)

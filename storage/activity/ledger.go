@@ -16,9 +16,9 @@ import (
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/words"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 const (
@@ -410,7 +410,7 @@ func (w *Writer) call(v *fsm.View, e *fsm.Entry, to session.State) error {
 	r.TookMillis, r.Line = number(meta, "took_ms"), LineKey(text(meta, "at"), text(meta, "log", "id"))
 	r.decide(&receipt, data, to)
 	r.addInference(e)
-	r.Command = cmp.Or(r.Command, words.ModelCommand(&r.Call))
+	r.Command = cmp.Or(r.Command, describe.ModelCommand(&r.Call))
 	r.ApprovedBy = w.ownerOf(v, r.Approver)
 	r.Generation = w.generationOf(e)
 	at := r.setTimes(e, text(meta, "at"))

@@ -13,12 +13,12 @@ import (
 
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/storage/activity"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestCallsOfALedger records calls at a real node and finds them in its index.
@@ -37,8 +37,10 @@ func TestCallsOfALedger(t *testing.T) {
 	}
 	do := func(command string, effects []effect.Effect, result error) *client.Receipt {
 		t.Helper()
-		receipt, err := r.Do(t.Context(), client.Action{Operation: "use_bash", Type: "execute", Description: "A call of a test.", Effects: effects,
-			Input: map[string]any{"command": command}}, func(context.Context) error { return result })
+		receipt, err := r.Do(t.Context(), client.Action{
+			Operation: "use_bash", Type: "execute", Description: "A call of a test.", Effects: effects,
+			Input: map[string]any{"command": command},
+		}, func(context.Context) error { return result })
 		if receipt == nil {
 			t.Fatal(err)
 		}
@@ -50,9 +52,11 @@ func TestCallsOfALedger(t *testing.T) {
 	do("rm -rf ~", []effect.Effect{{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}}, nil)
 	edits := []effect.Effect{{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}}
 	call, ran := strings.Repeat("ab", 32), time.Now().UTC().Format("2006-01-02T15:04:05.000Z")
-	waits, err := pci.FromGo(map[string]any{"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
+	waits, err := pci.FromGo(map[string]any{
+		"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
 		"input": map[string]any{"tool": "Bash"}, "effects": []any{edits[0].Members()},
-		"meta": map[string]any{"description": "A call that waits.", "awaits": call, "at": ran, "person": "ada@laptop", "cli": "claude-code", "host": "laptop"}})
+		"meta": map[string]any{"description": "A call that waits.", "awaits": call, "at": ran, "person": "ada@laptop", "cli": "claude-code", "host": "laptop"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,15 +115,17 @@ func TestCallsOfALedger(t *testing.T) {
 //
 //test:e2e
 func TestResultsOfAChain(t *testing.T) {
-	_, c := startNode(t, testfed.Lenient)
+	_, c := startNode(t, fsmtest.Lenient)
 	var want []string
 	for s := range 2 {
-		r, err := c.OpenSession(t.Context(), fmt.Sprint("s", s), client.Sender{Key: testfed.Key("builder"), AgentID: "ada.builder"})
+		r, err := c.OpenSession(t.Context(), fmt.Sprint("s", s), client.Sender{Key: fsmtest.Key("builder"), AgentID: "ada.builder"})
 		for i := 0; i < 130 && err == nil; i++ {
 			failed := i%10 == 9
 			want = append(want, map[bool]string{false: "done", true: "failed"}[failed])
-			err = r.Add(client.Finished{Failed: failed, Action: client.Action{Operation: "use_bash", Type: "execute", Description: "A call of a test.",
-				Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}}, Input: map[string]any{"command": fmt.Sprint("go test ./part", i)}}})
+			err = r.Add(client.Finished{Failed: failed, Action: client.Action{
+				Operation: "use_bash", Type: "execute", Description: "A call of a test.",
+				Effects: []effect.Effect{{Does: "run", What: "code", Where: "project"}}, Input: map[string]any{"command": fmt.Sprint("go test ./part", i)},
+			}})
 		}
 		if err == nil {
 			_, err = r.Flush(t.Context())
@@ -164,15 +170,19 @@ func TestNobodyPassesForAnother(t *testing.T) {
 			t.Fatalf("%s: %v", action, err)
 		}
 	}
-	do(client.Operator(n.Operator), "agent.register", map[string]any{"region": "a", "agent_id": "eve.builder", "agent_type": "PAT", "owner": "eve",
-		"public_key": fmt.Sprintf("%x", key.Public())})
+	do(client.Operator(n.Operator), "agent.register", map[string]any{
+		"region": "a", "agent_id": "eve.builder", "agent_type": "PAT", "owner": "eve",
+		"public_key": fmt.Sprintf("%x", key.Public()),
+	})
 	eve := client.Sender{Key: key, AgentID: "eve.builder"}
 	if _, err := c.OpenSession(t.Context(), "s1", eve); err != nil {
 		t.Fatal(err)
 	}
 	home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
-	do(eve, "session.transition", map[string]any{"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
-		"input": map[string]any{"tool": "Bash"}, "effects": []any{home.Members()}, "meta": map[string]any{"description": "A call of a test.", "person": "ada"}})
+	do(eve, "session.transition", map[string]any{
+		"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
+		"input": map[string]any{"tool": "Bash"}, "effects": []any{home.Members()}, "meta": map[string]any{"description": "A call of a test.", "person": "ada"},
+	})
 	expect(t, c, []string{"stopped home-or-system"})
 	if a, err := c.Calls("").List(t.Context(), client.ActivityQuery{}); err != nil || a.Calls[0].Person != "eve" {
 		t.Errorf("the call is %+v (%v), want that eve answers for it", a, err)
@@ -211,9 +221,11 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 	prove := func(id string) {
 		t.Helper()
 		files := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
-		data, err := pci.FromGo(map[string]any{"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
+		data, err := pci.FromGo(map[string]any{
+			"session": "s1", "to": "computing", "operation": "use_bash", "operation_type": "delete", "intent": "use bash",
 			"input": map[string]any{"tool": "Bash"}, "effects": []any{files.Members()},
-			"meta": map[string]any{"description": "A call of a test.", "at": at, "log": map[string]any{"id": id}}})
+			"meta": map[string]any{"description": "A call of a test.", "at": at, "log": map[string]any{"id": id}},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -256,9 +268,9 @@ func TestRefusedProofDoesNotStopACallThatRan(t *testing.T) {
 	}
 }
 
-func startNode(t *testing.T, change ...func(*federation.Document)) (*testnode.Node, *client.Client) {
+func startNode(t *testing.T, change ...func(*federation.Document)) (*nodetest.Node, *client.Client) {
 	t.Helper()
-	n, err := testnode.Start(t.Context(), change...)
+	n, err := nodetest.Start(t.Context(), change...)
 	if err != nil {
 		t.Fatal(err)
 	}

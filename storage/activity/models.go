@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -29,7 +29,7 @@ func (w *Writer) addModel(e *fsm.Entry, k *wire.Entry) {
 		return
 	}
 	meta, _ := e.Envelope.Payload.Data.Get("meta")
-	name := func(path ...string) string { return words.Clip(text(meta, path...), nameBytesMax) }
+	name := func(path ...string) string { return format.Clip(text(meta, path...), nameBytesMax) }
 	if a := member[wire.Audit](meta, "audit"); a != nil {
 		w.exec(`INSERT INTO audits VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)`, e.Index, e.TimeMillis, k.AgentID,
 			name("audit", "provider"), name("audit", "model"), name("audit", "verdict"), a.Difference, a.Threshold)
@@ -61,8 +61,10 @@ const modelUses = `SELECT tier, backend, model, weights, max(entry), count(*), s
 // Models sums up the newest answers of models, and lists the newest audits.
 func (x *Index) Models(ctx context.Context) (*wire.Models, error) {
 	used, err := search(ctx, x, modelUses, []any{usesMax}, func(u *wire.ModelUse) []any {
-		return []any{&u.Tier, &u.Backend, &u.Model, &u.Weights, &u.Newest, &u.Answers, &u.Failed, &u.Unpriced, &u.Tokens, &u.Cost,
-			&u.FirstTokenP50Millis, &u.FirstTokenP95Millis, &u.TookP50Millis}
+		return []any{
+			&u.Tier, &u.Backend, &u.Model, &u.Weights, &u.Newest, &u.Answers, &u.Failed, &u.Unpriced, &u.Tokens, &u.Cost,
+			&u.FirstTokenP50Millis, &u.FirstTokenP95Millis, &u.TookP50Millis,
+		}
 	})
 	if err != nil {
 		return nil, err

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -25,9 +25,9 @@ func (*busyLedger) Changed() <-chan struct{} { return nil }
 // newBusyLedger calls grown whenever all sessions have taken a step.
 func newBusyLedger(t testing.TB, sessions, calls int, grown func(*busyLedger)) *busyLedger {
 	t.Helper()
-	r := testregion.New(t, testfed.New(1, 1, testfed.Lenient), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Lenient), "a")
 	l := &busyLedger{Machine: r.Machine}
-	agents := make([]*testfed.Sender, sessions)
+	agents := make([]*fsmtest.Sender, sessions)
 	last := make([]fsm.Receipt, sessions)
 	for i := range sessions {
 		agents[i], last[i] = r.Session(fmt.Sprint("agent", i), fmt.Sprint("s", i))
@@ -36,7 +36,7 @@ func newBusyLedger(t testing.TB, sessions, calls int, grown func(*busyLedger)) *
 	for range calls {
 		for _, to := range []string{"computing", "validated", "committed", "active"} {
 			for i, agent := range agents {
-				proof := agent.Sign("session.transition", testfed.Transition(fmt.Sprint("s", i), to), last[i].Head)
+				proof := agent.Sign("session.transition", fsmtest.Transition(fmt.Sprint("s", i), to), last[i].Head)
 				last[i] = r.Accept(proof)
 				l.proofs = append(l.proofs, proof)
 				l.receipts = append(l.receipts, last[i])

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -28,7 +28,7 @@ var ledgerSize = flag.Int("entries", 1_000_000, "about how many entries the ledg
 // One step in 100 is refused.
 func BenchmarkPages(b *testing.B) {
 	const agents, steps, longSteps = 8, 200, 10_000
-	n, err := testnode.Start(b.Context(), testfed.Lenient, testfed.Market, func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 100_000 })
+	n, err := nodetest.Start(b.Context(), fsmtest.Lenient, fsmtest.Market, func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 100_000 })
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func BenchmarkPages(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer c.Close()
-	fed := &testfed.Federation{Document: n.Document, Operators: map[string]*pci.PrivateKey{"a": n.Operator}}
+	fed := &fsmtest.Federation{Document: n.Document, Operators: map[string]*pci.PrivateKey{"a": n.Operator}}
 	operator := fed.Operator("a", time.Now().UnixMilli())
 	var filling sync.WaitGroup
 	for i := range agents {
@@ -75,9 +75,11 @@ func BenchmarkPages(b *testing.B) {
 		}
 	}
 	fmt.Fprintf(b.Output(), "the node indexed %d entries in %v; %s\n", size, time.Since(began).Round(time.Millisecond), indexBytes(b, n, size))
-	for _, path := range []string{"/ledger", "/ledger?outcome=refused", "/ledger?agent=agent3&gate=claims", "/ledger?agent=agent3&action=market.issue",
+	for _, path := range []string{
+		"/ledger", "/ledger?outcome=refused", "/ledger?agent=agent3&gate=claims", "/ledger?agent=agent3&action=market.issue",
 		"/ledger?agent=agent3&session=long", fmt.Sprint("/ledger/", size/2), "/sessions", "/sessions/long", "/governance", "/market", "/network", "/activity",
-		"/v1/entries", "/v1/entries?session=long&order=oldest&limit=500", "/v1/entries/sessions", "/v1/entries/counts"} {
+		"/v1/entries", "/v1/entries?session=long&order=oldest&limit=500", "/v1/entries/sessions", "/v1/entries/counts",
+	} {
 		b.Run(path[1:], func(b *testing.B) {
 			for b.Loop() {
 				res, err := http.Get(n.URL + path)
@@ -95,7 +97,7 @@ func BenchmarkPages(b *testing.B) {
 }
 
 // walk opens a session and takes a multiple of 100 steps in it.
-func walk(b *testing.B, c *client.Client, a *testfed.Sender, id string, steps int) {
+func walk(b *testing.B, c *client.Client, a *fsmtest.Sender, id string, steps int) {
 	b.Helper()
 	a.NowMillis = time.Now().UnixMilli()
 	last := a.Sign("session.open", map[string]any{"region": "a", "session": id}, "")
@@ -137,7 +139,7 @@ func submitAll(b *testing.B, c *client.Client, refusals int, proofs ...*pci.Enve
 }
 
 // indexBytes says how much disk the index needs for each entry.
-func indexBytes(b *testing.B, n *testnode.Node, entries int64) string {
+func indexBytes(b *testing.B, n *nodetest.Node, entries int64) string {
 	b.Helper()
 	db, err := sql.Open("sqlite", "file:"+filepath.Join(n.Home(), home.FileActivity)+"?mode=ro")
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -40,7 +40,7 @@ func LineKey(at, id string) string {
 	if id == "" {
 		return ""
 	}
-	return words.Clip(at+" "+id, lineKeyMax)
+	return format.Clip(at+" "+id, lineKeyMax)
 }
 
 const lineKeyMax = 64 // bytes; the sender of a proof chooses both parts

@@ -31,8 +31,8 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/backup"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/storage/lake/table"
 )
 

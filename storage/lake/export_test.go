@@ -16,16 +16,16 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/lake/table"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 func TestExportAppends(t *testing.T) {
-	s := newSource(t, testfed.New(4, 1, testfed.Open, testfed.Lenient)).grow(60, 60, 135, 10)
+	s := newSource(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)).grow(60, 60, 135, 10)
 	cfg := s.config()
 	wantExport(t, cfg, 266, 266)
 	wantExport(t, cfg, 266, 0)
@@ -99,7 +99,7 @@ func TestAnotherLedgerIsRefused(t *testing.T) {
 		"restored and shorter":  {restored(5), ErrOtherLedger},
 		"restored and as long":  {restored(10), ErrOtherLedger},
 		"restored and longer":   {restored(15), ErrOtherLedger},
-		"created again":         {newSource(t, testfed.NewDrawn("again", 1, 1, testfed.Open)).grow(30), ErrOtherLedger},
+		"created again":         {newSource(t, fsmtest.NewDrawn("again", 1, 1, fsmtest.Open)).grow(30), ErrOtherLedger},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg.Source = c.source
@@ -128,8 +128,8 @@ func TestDocumentsAreFollowed(t *testing.T) {
 			wantValid(t, Config{Lake: cfg.Lake, Document: trusted}, s.name(), 333)
 		}
 	}
-	other := testfed.NewDrawn("other", 1, 1)
-	for _, foreign := range []*federation.Document{other.Document, other.Next(testfed.Open).Document, s.Fed.Next(testfed.Stricter).Document} {
+	other := fsmtest.NewDrawn("other", 1, 1)
+	for _, foreign := range []*federation.Document{other.Document, other.Next(fsmtest.Open).Document, s.Fed.Next(fsmtest.Stricter).Document} {
 		cfg := s.config()
 		cfg.Document = foreign
 		if r, err := Export(t.Context(), cfg); !errors.Is(err, audit.ErrNotValid) || r.Entries != 0 {
@@ -139,13 +139,13 @@ func TestDocumentsAreFollowed(t *testing.T) {
 }
 
 func TestDocumentThatRegionsChose(t *testing.T) {
-	s := newSource(t, testfed.New(4, 1, testfed.Open)).grow(3)
-	cfg, next := s.config(), s.Fed.Next(testfed.Stricter)
+	s := newSource(t, fsmtest.New(4, 1, fsmtest.Open)).grow(3)
+	cfg, next := s.config(), s.Fed.Next(fsmtest.Stricter)
 	wantExport(t, cfg, 4, 4)
 	step := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
 	vote := s.Document().VoteText(federation.Vote{Version: 2, Round: 1, Commit: true, Digest: step.Digest})
 	for _, region := range []string{"a", "b", "c"} {
-		step.Endorsements = append(step.Endorsements, federation.Endorsement{Region: region, Signature: testfed.Sign(s.Fed.Cosign[region], vote)})
+		step.Endorsements = append(step.Endorsements, federation.Endorsement{Region: region, Signature: fsmtest.Sign(s.Fed.Cosign[region], vote)})
 	}
 	s.Apply(fsm.EncodeDocumentStep(s.Now, step, next.Document.Canonical()))
 	s.Fed, s.documents[fmt.Sprintf("%x", step.Digest)] = next, next.Document.Canonical()
@@ -184,7 +184,7 @@ func TestNewGenerationHasItsOwnTable(t *testing.T) {
 func TestFollow(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(10)
 	cfg, registry := s.config(), prometheus.NewRegistry()
-	cfg.Reader = testfed.Key("reader")
+	cfg.Reader = fsmtest.Key("reader")
 	s.onEntries = func(_ tlog.Tile, token string, _ []byte) error {
 		_, err := wire.CheckReaderToken(token, s.Document().Origin("a"), time.Now())
 		return err
@@ -219,7 +219,7 @@ func TestFollow(t *testing.T) {
 func (s *source) calls() *source {
 	a, at := s.Session("ada", "work")
 	step := func(to string, more ...any) {
-		if r := s.Submit(a.Sign("session.transition", testfed.Transition(at.Session, to, more...), at.Head))[0]; r.Accepted() {
+		if r := s.Submit(a.Sign("session.transition", fsmtest.Transition(at.Session, to, more...), at.Head))[0]; r.Accepted() {
 			at = r
 		} else if !r.HasEntry {
 			s.t.Fatal(r.Message())

@@ -16,12 +16,12 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/lake/table"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -40,14 +40,14 @@ type source struct {
 	down         atomic.Bool
 }
 
-func newSource(t testing.TB, fed *testfed.Federation) *source {
+func newSource(t testing.TB, fed *fsmtest.Federation) *source {
 	s := &source{Region: testregion.New(t, fed, "a"), t: t, documents: map[string][]byte{}}
 	s.documents[fmt.Sprintf("%x", fed.Document.Digest())] = fed.Document.Canonical()
 	return s
 }
 
-func oneRegion() *testfed.Federation {
-	return testfed.New(1, 1, testfed.Open, testfed.Lenient, testfed.Rules)
+func oneRegion() *fsmtest.Federation {
+	return fsmtest.New(1, 1, fsmtest.Open, fsmtest.Lenient, fsmtest.Rules)
 }
 
 // grow adds n entries for each n, and a certificate after them.
@@ -74,7 +74,7 @@ func (s *source) certify() {
 }
 
 // adopt puts the next document in force. If the proof has another action than federation.adopt, more has its further data.
-func (s *source) adopt(next *testfed.Federation, action string, more map[string]any) {
+func (s *source) adopt(next *fsmtest.Federation, action string, more map[string]any) {
 	s.t.Helper()
 	data := next.Adopts()
 	maps.Copy(data, more)
@@ -86,8 +86,8 @@ func (s *source) adopt(next *testfed.Federation, action string, more map[string]
 }
 
 // withNewKeys returns the next federation, in which the region has other keys.
-func (s *source) withNewKeys(newGeneration bool) *testfed.Federation {
-	log, cosign := testfed.Key(fmt.Sprint("log ", s.Document().Version)), testfed.Key(fmt.Sprint("cosign ", s.Document().Version))
+func (s *source) withNewKeys(newGeneration bool) *fsmtest.Federation {
+	log, cosign := fsmtest.Key(fmt.Sprint("log ", s.Document().Version)), fsmtest.Key(fmt.Sprint("cosign ", s.Document().Version))
 	next := s.Fed.Next(func(d *federation.Document) {
 		if r := &d.Regions[0]; newGeneration {
 			r.Generation, r.LogKey, r.CosignKey = d.Version, log.Public(), cosign.Public()

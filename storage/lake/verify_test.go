@@ -12,8 +12,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/storage/lake/table"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // A forgery verifies changed copies of a valid table.
@@ -108,7 +108,7 @@ func TestPropertiesAreVerified(t *testing.T) {
 	first := s.Document()
 	s.adopt(s.withNewKeys(false), fsm.ActionFederationAdopt, nil)
 	f := newForgery(t, s.grow(3), first)
-	other := newForgery(t, newSource(t, testfed.NewDrawn("other", 1, 1, testfed.Open)).grow(7), nil)
+	other := newForgery(t, newSource(t, fsmtest.NewDrawn("other", 1, 1, fsmtest.Open)).grow(7), nil)
 	documents := strings.SplitAfter(f.properties[propertyDocuments], "\n")
 	for name, c := range map[string]struct {
 		set  map[string]string

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/storage/memory"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -24,7 +24,7 @@ func (textlessVoter) Changed() <-chan struct{} { return nil }
 func (textlessVoter) TextsArrived() int64      { return math.MaxInt64 }
 
 func TestAReadDoesNotWaitForLaterEntries(t *testing.T) {
-	r := testregion.New(t, testfed.New(1, 1, testfed.Lenient), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Lenient), "a")
 	for i := 0; r.Machine.Size() <= entriesAtATime; i++ {
 		r.Session(fmt.Sprint("agent", i), fmt.Sprint("s", i))
 	}

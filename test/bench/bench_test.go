@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/proc"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -76,11 +76,15 @@ func TestQuantile(t *testing.T) {
 
 func TestReport(t *testing.T) {
 	r := report{Loads: []*compared{
-		{load: load{Name: "one", Clients: 1, PerRequest: 1}, Etcd: series{Rounds: []measured{{Rate: 90, P50: 1}, {Rate: 100, P50: 2}, {Rate: 140, P50: 3}}},
-			Bizra: series{Rounds: []measured{{Rate: 300, P50: 4}, {Rate: 200, P50: 3}}}},
-		{load: load{Name: "many", Clients: 1, PerRequest: 64}, Etcd: series{Rounds: []measured{{Rate: 1000, P50: 1}}},
+		{
+			load: load{Name: "one", Clients: 1, PerRequest: 1}, Etcd: series{Rounds: []measured{{Rate: 90, P50: 1}, {Rate: 100, P50: 2}, {Rate: 140, P50: 3}}},
+			Bizra: series{Rounds: []measured{{Rate: 300, P50: 4}, {Rate: 200, P50: 3}}},
+		},
+		{
+			load: load{Name: "many", Clients: 1, PerRequest: 64}, Etcd: series{Rounds: []measured{{Rate: 1000, P50: 1}}},
 			Comet: series{Rounds: []measured{{Rate: 40, P50: 1}}},
-			Bizra: series{Rounds: []measured{{Rate: 500, P50: 1}}}},
+			Bizra: series{Rounds: []measured{{Rate: 500, P50: 1}}},
+		},
 		{load: load{Name: "alone", Clients: 1, PerRequest: 1}, Bizra: series{Rounds: []measured{{Rate: 500, P50: 1}}}},
 	}}
 	r.finish()

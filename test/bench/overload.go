@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/proc"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 

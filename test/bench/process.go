@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/test/kit/proc"
+	"github.com/bizra/bizra/internal/proc"
 )
 
 // start starts this program as one of the measured servers. The first word of command selects the server. Its output goes to the file log.

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/proc"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 

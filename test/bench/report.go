@@ -12,7 +12,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/bizra/bizra/test/kit/proc"
+	"github.com/bizra/bizra/internal/proc"
 )
 
 // report contains all results of a run.

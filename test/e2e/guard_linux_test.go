@@ -18,9 +18,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/keyfile"
-	"github.com/bizra/bizra/internal/userfile"
 	"github.com/bizra/bizra/service/govern"
 	"github.com/bizra/bizra/service/localapi"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 // guardChild is a guard as an SDK runs it.

@@ -15,13 +15,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/node/home"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // filesWithWords returns the files below a folder that contain one of the words.
@@ -57,7 +57,7 @@ func bootstrapMemoryRegion(t *testing.T) *memoryRegion {
 		t.Fatal(err)
 	}
 	register := func(id, owner string, approver bool) client.Sender {
-		key := testfed.Key(id)
+		key := fsmtest.Key(id)
 		receipt, err := operate.RegisterAgent(operate.Agent{ID: id, Type: "PAT", Owner: owner, Key: key.Public(), Approver: approver}).Submit(t.Context(), r.all, client.Operator(operator))
 		if err != nil || !receipt.Accepted() {
 			t.Fatalf("register %s: %+v, %v", id, receipt, err)

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // getWithToken returns the response to a request with a token. Its body is closed at the end of the test.
@@ -43,11 +43,11 @@ func TestAFailedReloadKeepsNoDeletedAccess(t *testing.T) {
 	secrets, lines, keys := map[string][]string{}, map[string]string{}, map[string]string{}
 	for _, name := range []string{"ada", "bob"} {
 		secret, line, err1 := access.NewToken(name, access.Reader)
-		signed, err2 := client.ReaderToken(testfed.Key(name), r.Name+"/"+r.Name, time.Now().Add(time.Hour))
+		signed, err2 := client.ReaderToken(fsmtest.Key(name), r.Name+"/"+r.Name, time.Now().Add(time.Hour))
 		if err1 != nil || err2 != nil {
 			t.Fatal(err1, err2)
 		}
-		secrets[name], lines[name], keys[name] = []string{secret, signed}, line, fmt.Sprintf("  - %x\n", testfed.Key(name).Public())
+		secrets[name], lines[name], keys[name] = []string{secret, signed}, line, fmt.Sprintf("  - %x\n", fsmtest.Key(name).Public())
 	}
 	settings, tokens := filepath.Join(t.TempDir(), "node.yaml"), filepath.Join(t.TempDir(), "tokens")
 	write := func(moreSettings, moreTokens string) {

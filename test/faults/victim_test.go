@@ -20,10 +20,10 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/offline"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -33,7 +33,7 @@ const (
 )
 
 // Prepare creates the home of a federation's only voter.
-func Prepare(dir string) error { return testfed.New(1, 1).WriteHome(dir, "a", 0) }
+func Prepare(dir string) error { return fsmtest.New(1, 1).WriteHome(dir, "a", 0) }
 
 // Acked is a line of [Victim]'s output: an acknowledged proof.
 type Acked struct {
@@ -42,9 +42,13 @@ type Acked struct {
 }
 
 func start(ctx context.Context, home string) (*node.Node, error) {
-	n, err := node.Start(ctx, node.Config{Home: home, Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
-		Raft: region.Config{HeartbeatTimeout: 100 * time.Millisecond, ElectionTimeout: 100 * time.Millisecond, LeaseTimeout: 100 * time.Millisecond,
-			SnapshotEntries: 8, TrailingEntries: 4, SealInterval: 20 * time.Millisecond, DiskFreeMin: -1}})
+	n, err := node.Start(ctx, node.Config{
+		Home: home, Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
+		Raft: region.Config{
+			HeartbeatTimeout: 100 * time.Millisecond, ElectionTimeout: 100 * time.Millisecond, LeaseTimeout: 100 * time.Millisecond,
+			SnapshotEntries: 8, TrailingEntries: 4, SealInterval: 20 * time.Millisecond, DiskFreeMin: -1,
+		},
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +87,7 @@ func Victim(ctx context.Context, home string, out io.Writer) error {
 }
 
 func submitAll(ctx context.Context, n *node.Node, out *json.Encoder) error {
-	fed := testfed.New(1, 1)
+	fed := fsmtest.New(1, 1)
 	operator := fed.Operator("a", time.Now().UnixMilli())
 	agent := fed.Agent("agent-"+uuid.NewString(), operator.NowMillis)
 	operator.Follow(n.Document())
@@ -93,8 +97,10 @@ func submitAll(ctx context.Context, n *node.Node, out *json.Encoder) error {
 		_, _ = rand.Read(d.Nonce[:]) // never fails
 	}
 	key := agent.Key.Public()
-	proofs := []*pci.Envelope{operator.Sign("agent.register", map[string]any{"region": "a", "agent_id": agent.AgentID, "agent_type": agent.AgentType,
-		"public_key": fmt.Sprintf("%x", key[:]), "owner": "acme"}, "", fresh)}
+	proofs := []*pci.Envelope{operator.Sign("agent.register", map[string]any{
+		"region": "a", "agent_id": agent.AgentID, "agent_type": agent.AgentType,
+		"public_key": fmt.Sprintf("%x", key[:]), "owner": "acme",
+	}, "", fresh)}
 	for len(proofs) < victimProofs {
 		proofs = append(proofs, agent.Sign("session.open", map[string]any{"region": "a", "session": uuid.NewString()}, "", fresh))
 	}

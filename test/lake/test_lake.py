@@ -46,7 +46,7 @@ def grow(region: Region, *lake: str) -> None:
 
 
 def test_questions(lake: str, spark: Spark) -> None:
-    """The expected answers come from the example agents in internal/dev."""
+    """The expected answers come from the example agents in node/dev."""
     duckdb, other = duck_at(lake), spark(lake)
     answers = []
     for question in re.findall(r"^### (.*\?)$", GUIDE, re.MULTILINE):

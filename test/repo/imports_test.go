@@ -32,34 +32,42 @@ const (
 
 	// What bizra-judge may import, and what it must not link.
 	light = "service/... sdk/go/client sdk/go/shell sdk/wire guard/... fsm/budget fsm/constitution fsm/detached fsm/effect fsm/federation fsm/memory fsm/session pci " +
-		"internal/durable internal/periodic internal/strictyaml internal/words github.com/rogpeppe/go-internal/diff go.yaml.in/yaml/v3 golang.org/x/sys/unix mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4"
+		"internal/durable internal/periodic internal/strictyaml sdk/wire/describe github.com/rogpeppe/go-internal/diff go.yaml.in/yaml/v3 golang.org/x/sys/unix mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4"
 	heavy      = servers + "fsm node/... storage/..."
 	startsFast = "bizra-judge starts for each event, so it must start fast"
 
 	// Every test may import these.
-	testKits = "test/kit/... sdk/go/testnode sim/memnet "
+	testKits = "test/kit/... node/nodetest sim/memnet "
 )
 
 // layers has all rules for imports, except those of determinism in .golangci.yml. A package imports only its own layer and those below.
 var layers = []layer{
-	{packages: "test/... deploy/... cmd/bizra-sim sim/... sdk/go/testnode"},
-	{packages: "storage/lake/cmd/...", never: servers + "github.com/apache/... consensus/... gossip/... internal/durable",
-		why: "a command only reads options and prints: put the rest into a package"},
-	{packages: "storage/lake/...", never: servers + "consensus/... gossip/... p2p/... github.com/apache/iceberg-go/...",
-		why: "the lake reads a ledger as an auditor does, and only package table knows Iceberg"},
+	{packages: "test/... deploy/... cmd/bizra-sim sim/... node/nodetest"},
+	{
+		packages: "storage/lake/cmd/...", never: servers + "github.com/apache/... consensus/... gossip/... internal/durable",
+		why: "a command only reads options and prints: put the rest into a package",
+	},
+	{
+		packages: "storage/lake/...", never: servers + "consensus/... gossip/... p2p/... github.com/apache/iceberg-go/...",
+		why: "the lake reads a ledger as an auditor does, and only package table knows Iceberg",
+	},
 	{packages: "storage/lake/table/...", never: "fsm/... pci sdk/... node/...", why: "it knows Iceberg and Arrow, not ledgers"},
-	{packages: "cmd/...", never: servers + "consensus/... gossip/... fsm/store/... storage/activity internal/durable crypto/tls database/... go.yaml.in/...",
-		unlinked: "pgregory.net/rapid", why: "a command only reads options and prints: put the rest into a package, and keep what is for tests out of it"},
+	{
+		packages: "cmd/...", never: servers + "consensus/... gossip/... fsm/store/... storage/activity internal/durable crypto/tls database/... go.yaml.in/...",
+		unlinked: "pgregory.net/rapid", why: "a command only reads options and prints: put the rest into a package, and keep what is for tests out of it",
+	},
 
 	{packages: "service service/install"},
 	{packages: "service/gateway", never: servers + "node/... storage/...", why: "it reaches the ledger only through the governor, and peers only through package pool"},
-	{packages: "service/... service/hook/doctor internal/dev"},
+	{packages: "service/... service/hook/doctor node/dev"},
 	{packages: "cmd/bizra-guard service/lines service/attach", only: light, unlinked: heavy, tests: "service/...", why: "the packages of the SDKs carry bizra-guard, so it must stay small"},
-	{packages: "service/gateway/dialect", only: "service/gateway/dialect", why: "it knows only the formats of the APIs"},
+	{packages: "service/models/dialect", only: "service/models/dialect", why: "it knows only the formats of the APIs"},
 	{packages: "service/autostart"},
 	{packages: "cmd/bizra-judge service/hook/...", only: light, unlinked: heavy, tests: "service/...", why: startsFast},
-	{packages: "cmd/bizra-hook service/hook/relay", only: "service/hook/relay", never: "encoding/json net/http/...", tests: "service/... sdk/...",
-		why: "an agent waits for bizra-hook at each tool call, so it must stay small"},
+	{
+		packages: "cmd/bizra-hook service/hook/relay", only: "service/hook/relay", never: "encoding/json net/http/...", tests: "service/... sdk/...",
+		why: "an agent waits for bizra-hook at each tool call, so it must stay small",
+	},
 	{packages: "service/memory", only: light, unlinked: heavy, tests: "service/...", why: startsFast},
 	// The road is below its doors, so it imports none of them.
 	{packages: "service/govern/...", only: light, unlinked: heavy, tests: "service/hook/...", why: startsFast},
@@ -69,38 +77,52 @@ var layers = []layer{
 	{packages: "node"},
 	{packages: "node/...", tests: "node"},
 	{packages: "node/api/... node/access"},
-	{packages: "node/page/...", only: "node/page/look sdk/go/client sdk/wire fsm/checkpoint fsm/effect fsm/market fsm/memory internal/periodic internal/words", tests: "node/...",
-		why: "the pages read through the HTTP API, whoever serves them"},
+	{
+		packages: "node/page/...", only: "node/page/theme sdk/go/client sdk/wire fsm/checkpoint fsm/effect fsm/market fsm/memory internal/periodic sdk/wire/describe", tests: "node/...",
+		why: "the pages read through the HTTP API, whoever serves them",
+	},
 	{packages: "storage/...", never: "sdk/go/...", tests: "node/home", why: "the types of the API are in sdk/wire"},
-	{packages: "consensus/federation/anchor"}, // a client of the parent's HTTP API, so it is above the SDK
+	{packages: "node/anchor"}, // a client of the parent's HTTP API, so it is above the SDK
 
-	{packages: "sdk/... internal/words"},
-	{packages: "sdk/go/audit", only: "sdk/go/client sdk/wire fsm/... pci filippo.io/torchwood golang.org/x/mod/sumdb/...",
-		unlinked: servers + "consensus/... p2p", why: "an audit needs the state machine and certificates, and the caller brings the store"},
+	{packages: "sdk/... sdk/wire/describe"},
+	{
+		packages: "sdk/go/audit", only: "sdk/go/client sdk/wire fsm/... pci filippo.io/torchwood golang.org/x/mod/sumdb/...",
+		unlinked: servers + "consensus/... p2p", why: "an audit needs the state machine and certificates, and the caller brings the store",
+	},
 	{packages: "sdk/go/bundle", only: "fsm fsm/certificate fsm/checkpoint fsm/federation", never: network, why: "a bundle is checked offline, with only the federation document"},
 	{packages: "sdk/go/predict", only: "sdk/wire fsm/... pci", why: "it needs only the constitution"},
-	{packages: "sdk/go/client sdk/wire",
+	{
+		packages: "sdk/go/client sdk/wire",
 		only: "sdk/wire fsm/budget fsm/detached fsm/effect fsm/fate fsm/federation fsm/ledger fsm/memory fsm/ntu fsm/outcome fsm/prefixtree fsm/session pci " +
 			"internal/periodic filippo.io/torchwood github.com/google/uuid golang.org/x/mod/sumdb/... golang.org/x/time/rate",
-		unlinked: servers + "consensus/... p2p guard/...", tests: "sdk/...", why: "every user of the SDK links it"},
+		unlinked: servers + "consensus/... p2p guard/...", tests: "sdk/...", why: "every user of the SDK links it",
+	},
 
 	{packages: "consensus/..."},
 	{packages: "consensus/region consensus/textstore"},
 	{packages: "gossip/..."},
 	{packages: "p2p/...", never: "github.com/cockroachdb/...", why: "the network does not know how state is stored"},
 
-	{packages: "guard/...", only: gitleaks + "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
-		"golang.org/x/text/unicode/norm", never: network + "os/exec", tests: "service/hook service/govern",
-		why: "the guard looks only at this machine, and runs no program, because an agent may have changed its settings"},
+	{
+		packages: "guard/...", only: gitleaks + "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
+			"golang.org/x/text/unicode/norm", never: network + "os/exec", tests: "service/hook service/govern",
+		why: "the guard looks only at this machine, and runs no program, because an agent may have changed its settings",
+	},
 	{packages: "internal/... fsm/store/pebblestore"},
-	{packages: "fsm/certificate", only: "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/zeebo/blake3 golang.org/x/mod/sumdb/...",
-		never: network, unlinked: servers, why: "a certificate is checked offline, and without a disk"},
-	{packages: "fsm/...",
+	{
+		packages: "fsm/certificate", only: "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/zeebo/blake3 golang.org/x/mod/sumdb/...",
+		never: network, unlinked: servers, why: "a certificate is checked offline, and without a disk",
+	},
+	{
+		packages: "fsm/...",
 		only: "fsm/... pci github.com/fxamacker/cbor/v2 github.com/google/uuid github.com/tidwall/btree github.com/x448/float16 github.com/zeebo/blake3 " +
 			"go.yaml.in/yaml/v3 golang.org/x/mod/sumdb/... golang.org/x/sync/... pgregory.net/rapid",
-		never: network, unlinked: servers, tests: "fsm/...", why: "the state machine is a library without network, consensus or disk format"},
-	{packages: "pci/...", only: "pci/... github.com/google/uuid github.com/oasisprotocol/curve25519-voi/... github.com/zeebo/blake3",
-		never: network, unlinked: servers, why: "the envelope is a library without I/O beyond key files"},
+		never: network, unlinked: servers, tests: "fsm/...", why: "the state machine is a library without network, consensus or disk format",
+	},
+	{
+		packages: "pci/...", only: "pci/... github.com/google/uuid github.com/oasisprotocol/curve25519-voi/... github.com/zeebo/blake3",
+		never: network, unlinked: servers, why: "the envelope is a library without I/O beyond key files",
+	},
 }
 
 // closeness returns how closely the best of some patterns matches a package, or 0 if none does.

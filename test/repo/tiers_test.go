@@ -117,7 +117,7 @@ func missorted(t *testing.T, root string) (findings []string) {
 	virtual := regexp.MustCompile(`^(synctest\.Test|rapid\.SyncTest)\(`)
 	// What starts a process, a host, a node or Raft. The folder stands first, for the calls within a package.
 	starts := regexp.MustCompile(`^(\S+ (exec\.Command\w*|os\.Executable|testscript\.Run|proc\.Start|net\.Listen\w*|p2p\.NewHost|testhosts\.New|` +
-		`testnode\.Start|node\.Start|region\.New|raft\.NewRaft)|p2p NewHost|node Start|consensus/region New)\(`)
+		`nodetest\.Start|node\.Start|region\.New|raft\.NewRaft)|p2p NewHost|node Start|consensus/region New)\(`)
 	harmless := regexp.MustCompile(`^exec\.Command\w*\((t\.Context\(\), )?("git"|"sh"|"bash"|"go", "list")`)
 	polls, patient := regexp.MustCompile(`^check\.(Eventually|Within)\(`), regexp.MustCompile(`^[^(]*\(([\w.]+, )?(check\.)?[pP]atience,`)
 	bounds := regexp.MustCompile(`^time\.Since\([\w.]+\) > `)
@@ -177,7 +177,7 @@ func TestTestsAreInTheirTiers(t *testing.T) {
 		"test/tools/test.sh": read(t, repository, "test/tools/test.sh"),
 		"a/a_test.go": strings.Join([]string{
 			"package a",
-			"func start() { testnode.Start() }",
+			"func start() { nodetest.Start() }",
 			"//test:e2e",
 			"func TestMarked() { start(); check.Eventually(t, check.Patience, what, ok) }",
 			"func TestUnmarked() { start() }",
@@ -190,7 +190,7 @@ func TestTestsAreInTheirTiers(t *testing.T) {
 		"b/b_test.go":        "//test:e2e\n\npackage b\n\nfunc TestFirst() {}\nfunc TestHasty() { exec.Command(program) }\n",
 		"test/e2e/e_test.go": "package e2e\n\nfunc TestHasty() { proc.Start() }\n",
 	})
-	expect(t, missorted(t, root), "a_test.go:7: a test in real time waits", "a_test.go:8: an upper bound", "TestUnmarked calls testnode.Start")
+	expect(t, missorted(t, root), "a_test.go:7: a test in real time waits", "a_test.go:8: an upper bound", "TestUnmarked calls nodetest.Start")
 	expect(t, unselectable(t, root), "a and b have a TestHasty in different tiers", "TestLost is in the tier never")
 }
 

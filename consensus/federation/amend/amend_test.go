@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/consensus/federation/amend"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -20,20 +20,20 @@ import (
 type world struct {
 	t         *testing.T
 	r         *rand.Rand
-	fed       *testfed.Federation
-	next      []*testfed.Federation // competing documents
+	fed       *fsmtest.Federation
+	next      []*fsmtest.Federation // competing documents
 	honest    map[string]*testregion.Region
 	byzantine []string
 	history   map[string][]*fsm.Choice // of the honest regions, the oldest first
-	signers   map[string]*testfed.Sender
+	signers   map[string]*fsmtest.Sender
 }
 
 func newWorld(t *testing.T, r *rand.Rand, regions int) *world {
-	w := &world{t: t, r: r, fed: testfed.New(regions, 1), honest: map[string]*testregion.Region{}, history: map[string][]*fsm.Choice{}, signers: map[string]*testfed.Sender{}}
+	w := &world{t: t, r: r, fed: fsmtest.New(regions, 1), honest: map[string]*testregion.Region{}, history: map[string][]*fsm.Choice{}, signers: map[string]*fsmtest.Sender{}}
 	for _, least := range []float64{0.96, 0.97, 0.98} {
 		w.next = append(w.next, w.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = least }))
 	}
-	names := testfed.RegionNames(regions)
+	names := fsmtest.RegionNames(regions)
 	r.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	faults := r.IntN(federation.FaultsTolerated(regions) + 1)
 	w.byzantine = names[:faults]
@@ -46,7 +46,7 @@ func newWorld(t *testing.T, r *rand.Rand, regions int) *world {
 
 func (w *world) names() []string {
 	var names []string
-	for _, name := range testfed.RegionNames(len(w.fed.Document.Regions)) {
+	for _, name := range fsmtest.RegionNames(len(w.fed.Document.Regions)) {
 		if w.honest[name] != nil {
 			names = append(names, name)
 		}
@@ -67,7 +67,7 @@ func (w *world) record(name string) {
 	w.history[name] = append(w.history[name], c)
 }
 
-func (w *world) approve(name string, next *testfed.Federation) {
+func (w *world) approve(name string, next *fsmtest.Federation) {
 	r := w.honest[name]
 	data := next.Adopts()
 	data["region"] = name
@@ -106,13 +106,13 @@ func (w *world) lie(name string) *fsm.Choice {
 }
 
 func (w *world) signed(name string, v federation.Vote) fsm.Ballot {
-	signature := testfed.Sign(w.fed.Cosign[name], w.fed.Document.VoteText(v))
+	signature := fsmtest.Sign(w.fed.Cosign[name], w.fed.Document.VoteText(v))
 	return fsm.Ballot{Round: v.Round, Digest: v.Digest, Signature: signature[:]}
 }
 
 // proof returns the signatures of a quorum, the liars among them, that prepared a document. It returns nil if there are too few.
 func (w *world) proof(v federation.Vote) (list []federation.Endorsement) {
-	for _, name := range testfed.RegionNames(len(w.fed.Document.Regions)) {
+	for _, name := range fsmtest.RegionNames(len(w.fed.Document.Regions)) {
 		prepared := slices.Contains(w.byzantine, name)
 		for _, c := range w.history[name] {
 			prepared = prepared || slices.ContainsFunc(c.Prepared, func(b fsm.Ballot) bool { return b.Round == v.Round && b.Digest == v.Digest && len(b.Signature) > 0 })
@@ -243,12 +243,12 @@ func TestRegionsChooseOneDocument(t *testing.T) {
 
 // TestUnpopularProposalsAreNotRead: reading a proposed document takes time, and one region can propose any number of them.
 func TestUnpopularProposalsAreNotRead(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	c := &fsm.Choice{}
 	for i := range 16 {
 		c.Approvals = append(c.Approvals, fsm.DocumentApproval{Operator: [32]byte{byte(i)}, Digest: [32]byte{byte(i)}})
 	}
-	names, read := testfed.RegionNames(4), 0
+	names, read := fsmtest.RegionNames(4), 0
 	f := &amend.Federation{
 		Region: names[0], Document: fed.Document, Choices: map[string]*fsm.Choice{names[0]: {}, names[1]: c},
 		Text: func([32]byte) []byte { read++; return nil },
@@ -264,13 +264,13 @@ func TestUnpopularProposalsAreNotRead(t *testing.T) {
 // TestReturningRegionMustKeepItsLedger: a region does not vote for a document that keeps other entries of a returning region than it has copied, even if
 // all regions approve the document, the returning one among them.
 func TestReturningRegionMustKeepItsLedger(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	next := fed.Next(func(d *federation.Document) {
 		r := &d.Regions[3]
 		r.Generation, r.Keeps = d.Version, federation.Kept{Entries: 7}
-		r.LogKey, r.CosignKey = testfed.Key("returns").Public(), testfed.Key("votes again").Public()
+		r.LogKey, r.CosignKey = fsmtest.Key("returns").Public(), fsmtest.Key("votes again").Public()
 	}).Document
-	names := testfed.RegionNames(4)
+	names := fsmtest.RegionNames(4)
 	for _, approved := range []int{3, 4} {
 		for _, differs := range []error{nil, errors.New("the copy has other entries")} {
 			f := &amend.Federation{

@@ -11,15 +11,15 @@ import (
 	"github.com/bizra/bizra/consensus/federation/amend"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // cluster has a real state machine and a driver for each region. A region's state serves as everybody's copy of its ledger.
 type cluster struct {
 	t        *testing.T
-	fed      *testfed.Federation // of the newest document
+	fed      *fsmtest.Federation // of the newest document
 	regions  map[string]*leader
 	noMirror map[[2]string]bool // the first region has no copy of the second
 }
@@ -50,8 +50,8 @@ func (l *leader) Attest(_ context.Context, command []byte) (*fsm.Attested, error
 }
 
 func newCluster(t *testing.T, regions int, changes ...func(*federation.Document)) *cluster {
-	c := &cluster{t: t, fed: testfed.New(regions, 1, changes...), regions: map[string]*leader{}, noMirror: map[[2]string]bool{}}
-	for _, name := range testfed.RegionNames(regions) {
+	c := &cluster{t: t, fed: fsmtest.New(regions, 1, changes...), regions: map[string]*leader{}, noMirror: map[[2]string]bool{}}
+	for _, name := range fsmtest.RegionNames(regions) {
 		r := testregion.New(t, c.fed, name)
 		read := func(region string, read func(*fsm.View) error) error {
 			if c.noMirror[[2]string{name, region}] {
@@ -89,7 +89,7 @@ func (c *cluster) settle() {
 }
 
 // approve lets the operators of all regions that are online approve a new document.
-func (c *cluster) approve(change func(*federation.Document)) (next *testfed.Federation) {
+func (c *cluster) approve(change func(*federation.Document)) (next *fsmtest.Federation) {
 	c.t.Helper()
 	next = c.fed.Next(change)
 	for _, name := range c.fed.Document.RegionNames() {
@@ -114,7 +114,7 @@ func (c *cluster) change(change func(*federation.Document)) {
 }
 
 // adopt checks that the regions that are online adopt an approved document and take over the locks.
-func (c *cluster) adopt(next *testfed.Federation) {
+func (c *cluster) adopt(next *fsmtest.Federation) {
 	c.t.Helper()
 	c.settle()
 	was := c.fed.Document
@@ -151,12 +151,12 @@ func TestBootstrapAtALaterVersion(t *testing.T) {
 		{"the amendment added a region", 2, nil, ""},
 		{"the silent regions may have voted before", 0, []string{"c", "d"}, fsm.RefusedLocks},
 	} {
-		c := newCluster(t, 4, testfed.Later(2), func(d *federation.Document) { d.Regions[3].Generation = tc.generation })
+		c := newCluster(t, 4, fsmtest.Later(2), func(d *federation.Document) { d.Regions[3].Generation = tc.generation })
 		for _, name := range tc.silent {
 			c.regions[name].offline, c.noMirror[[2]string{"a", name}] = true, true
 		}
 		c.settle()
-		if refusal := c.vote("a", testfed.Fork(40, 40, ""), 19); refusal != tc.want {
+		if refusal := c.vote("a", fsmtest.Fork(40, 40, ""), 19); refusal != tc.want {
 			t.Errorf("%s: the first vote of region a has the refusal %q, want %q", tc.name, refusal, tc.want)
 		}
 	}
@@ -165,7 +165,7 @@ func TestBootstrapAtALaterVersion(t *testing.T) {
 func removeFifth(d *federation.Document) { d.Regions = d.Regions[:4] }
 
 // byzantineDecidesRemoval makes the liar d show the decision to remove e. Afterwards, d and e are offline.
-func byzantineDecidesRemoval(t *testing.T, c *cluster) *testfed.Federation {
+func byzantineDecidesRemoval(t *testing.T, c *cluster) *fsmtest.Federation {
 	t.Helper()
 	liar, leaver := c.regions["d"], c.regions["e"]
 	next := c.approve(removeFifth)
@@ -187,7 +187,7 @@ func TestByzantineRegionWithholdsItsReportWhileARegionLeaves(t *testing.T) {
 		c.settle()
 		<-time.After(time.Hour) // in virtual time: the result must not depend on a timeout
 		c.adopt(next)
-		c.mustVote("a", testfed.Fork(40, 40, ""), 19)
+		c.mustVote("a", fsmtest.Fork(40, 40, ""), 19)
 		c.changeThreshold(0.96)
 	})
 }
@@ -207,11 +207,11 @@ func TestByzantineRegionShowsTheDecisionOnlyToTheLeaver(t *testing.T) {
 }
 
 // showDecision makes the liar d adopt version 2 with the commits of a, b and c, and one of its own that is not in its ledger.
-func (c *cluster) showDecision(liar *leader, next *testfed.Federation) {
+func (c *cluster) showDecision(liar *leader, next *fsmtest.Federation) {
 	adopt := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
 	text := c.fed.Document.VoteText(federation.Vote{Version: 2, Round: 1, Commit: true, Digest: adopt.Digest})
 	for _, name := range []string{"a", "b", "c", "d"} {
-		adopt.Endorsements = append(adopt.Endorsements, federation.Endorsement{Region: name, Signature: testfed.Sign(c.fed.Cosign[name], text)})
+		adopt.Endorsements = append(adopt.Endorsements, federation.Endorsement{Region: name, Signature: fsmtest.Sign(c.fed.Cosign[name], text)})
 	}
 	liar.Apply(fsm.EncodeDocumentStep(liar.Now, adopt, next.Document.Canonical()))
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -54,7 +54,7 @@ func (c *cluster) mustVote(region string, of ledger.View, size int64) {
 // checkpoints of the other, more than a region can take over. The other ledger must get no vote, however many changes follow.
 func TestForkBeforeAChange(t *testing.T) {
 	c := newCluster(t, 10)
-	certified, other := testfed.Fork(40, 40, ""), testfed.Fork(40, 5, "'")
+	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
 	for _, name := range []string{"g", "h", "i", "j"} {
 		c.mustVote(name, certified, 19)
 	}
@@ -71,7 +71,7 @@ func TestForkBeforeAChange(t *testing.T) {
 	}
 	c.change(func(d *federation.Document) { // b returns with a new ledger
 		b := &d.Regions[1]
-		b.Generation, b.LogKey, b.CosignKey = d.Version, testfed.Key("returns").Public(), testfed.Key("votes again").Public()
+		b.Generation, b.LogKey, b.CosignKey = d.Version, fsmtest.Key("returns").Public(), fsmtest.Key("votes again").Public()
 	})
 	if pending, err := c.regions["a"].View().PendingOrigins(); err != nil || len(pending) > 0 {
 		t.Errorf("after region b was replaced, %q are pending, %v", pending, err)
@@ -82,7 +82,7 @@ func TestForkBeforeAChange(t *testing.T) {
 // and e, which certify its ledger. Then e leaves, and region a must take over the lock without it.
 func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 	c := newCluster(t, 5)
-	certified, other := testfed.Fork(40, 40, ""), testfed.Fork(40, 5, "'")
+	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
 	next := c.approve(removeFifth)
 	for _, l := range c.regions {
 		l.adoptsUpTo = 1
@@ -109,13 +109,13 @@ func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 // stolen and removed long ago. The thief has none of the region's present keys, and appends a report without locks.
 func TestFormerVoterCannotForgeAReport(t *testing.T) {
 	c := newCluster(t, 4)
-	certified, other := testfed.Fork(40, 40, ""), testfed.Fork(40, 5, "'")
+	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
 	c.mustVote("c", certified, 19)
 	c.mustVote("d", certified, 19)
 	thief := &leader{Region: testregion.New(t, c.fed, "c")}
 	thief.driver = &amend.Driver{
 		Ledgers: c.regions["c"].driver.Ledgers, Log: slog.New(slog.DiscardHandler),
-		CosignKey: func() (pci.Signer, error) { return testfed.Key("former cosign key"), nil },
+		CosignKey: func() (pci.Signer, error) { return fsmtest.Key("former cosign key"), nil },
 	}
 	a := c.regions["a"]
 	a.offline = true
@@ -178,7 +178,7 @@ func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 // up, it passes versions that still have b. It must not conclude from the newest reports that nobody has voted for b.
 func TestReportsFromLaterDocuments(t *testing.T) {
 	c := newCluster(t, 5)
-	certified, other := testfed.Fork(40, 40, ""), testfed.Fork(40, 5, "'")
+	certified, other := fsmtest.Fork(40, 40, ""), fsmtest.Fork(40, 5, "'")
 	for _, name := range []string{"c", "d", "e"} {
 		c.mustVote(name, certified, 19)
 	}

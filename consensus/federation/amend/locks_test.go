@@ -10,11 +10,11 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // note returns a checkpoint of region b that a region has signed. The first byte of the root says which fork it belongs to.
-func note(t *testing.T, fed *testfed.Federation, signer string, size int64, fork byte) []byte {
+func note(t *testing.T, fed *fsmtest.Federation, signer string, size int64, fork byte) []byte {
 	t.Helper()
 	c := &checkpoint.Checkpoint{Origin: fed.Document.Origin("b"), Size: size, Root: [32]byte{fork}, Document: 1, DocumentDigest: fed.Document.Digest()}
 	signed, err := checkpoint.Sign(c, fed.LogKeys[signer])
@@ -29,8 +29,8 @@ func mirrorOf(fork byte, size int64) func(*checkpoint.Checkpoint) bool {
 	return func(c *checkpoint.Checkpoint) bool { return c.Root[0] == fork && c.Size <= size }
 }
 
-func handoverWith(fed *testfed.Federation, reports ...fsm.LockReport) *handover {
-	h := newHandover(fed.Document, fed.Next(testfed.Stricter).Document)
+func handoverWith(fed *fsmtest.Federation, reports ...fsm.LockReport) *handover {
+	h := newHandover(fed.Document, fed.Next(fsmtest.Stricter).Document)
 	for _, r := range reports {
 		r.Version = h.doc.Version
 		h.add(r)
@@ -39,7 +39,7 @@ func handoverWith(fed *testfed.Federation, reports ...fsm.LockReport) *handover 
 }
 
 func TestLocksOnAnOrigin(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	locks := func(sizes ...int64) fsm.LockReport {
 		r := fsm.LockReport{Complete: true}
 		for _, size := range sizes {
@@ -80,7 +80,7 @@ func TestLocksOnAnOrigin(t *testing.T) {
 // that a quorum voted for, or the origin stays pending.
 func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
 	const regions, certified = 10, 6
-	fed := testfed.New(regions, 1)
+	fed := fsmtest.New(regions, 1)
 	var all [][]byte
 	for size := range int64(8) {
 		all = append(all, note(t, fed, "b", 1+size, 1), note(t, fed, "b", 1+size, 2))

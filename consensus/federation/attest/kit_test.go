@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const (
@@ -23,7 +23,7 @@ const (
 // each other region's ledger, and the step machine under test.
 type world struct {
 	t         testing.TB
-	fed       *testfed.Federation
+	fed       *fsmtest.Federation
 	now       int64
 	regions   map[string]*zone
 	nodes     map[string]*node
@@ -62,7 +62,7 @@ type zone struct {
 	offered [][]byte // proposed, not committed
 	nodes   []*node
 	leader  int // -1: none
-	agent   *testfed.Sender
+	agent   *fsmtest.Sender
 	count   int
 	skew    int64 // millis by which its stamps are ahead
 	forks   map[string]*ledgerSource
@@ -89,7 +89,7 @@ type replica struct {
 // newWorld returns a federation in which the regions have taken over all locks, except those on the pending origins.
 func newWorld(t testing.TB, regions, voters int, pending ...string) *world {
 	t.Helper()
-	fed := testfed.New(regions, voters, testfed.Open, testfed.Later(2))
+	fed := fsmtest.New(regions, voters, fsmtest.Open, fsmtest.Later(2))
 	w := &world{
 		t: t, fed: fed, now: start, regions: map[string]*zone{}, nodes: map[string]*node{}, certs: map[string][][]byte{}, notes: map[string][]byte{},
 		lines: map[string]map[string][]byte{}, votes: map[string][]byte{}, worked: map[string]bool{}, stats: map[string]int{}, sources: map[*fsm.Machine]*ledgerSource{},

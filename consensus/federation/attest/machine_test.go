@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // checkpointMessage is a message with a checkpoint of region a that its key signed.
@@ -355,7 +355,7 @@ func TestDivergenceOfAnUnknownKind(t *testing.T) {
 }
 
 func TestConfigIsChecked(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	w := newWorld(t, 4, 1)
 	good := attest.Config{Region: "a", Document: fed.Document, Views: w.nodes["a-1"], Signer: attest.NewKeys("a", fed.LogKeys["a"], fed.Cosign["a"])}
 	for name, change := range map[string]func(*attest.Config){
@@ -379,7 +379,7 @@ func TestOneRegionGoesOnUnderTheNextDocument(t *testing.T) {
 	z, a := w.regions["a"], w.nodes["a-1"]
 	z.sealed(w, 1)
 	z.offered = nil // its certificate is lost
-	next := w.fed.Next(testfed.Stricter)
+	next := w.fed.Next(fsmtest.Stricter)
 	proof := w.fed.Operator("a", w.now).Sign(fsm.ActionFederationAdopt, next.Adopts(), "")
 	z.log = append(z.log, fsm.EncodeAdopt(w.now, proof.Canonical(), next.Document.Canonical()))
 	z.applyAll()

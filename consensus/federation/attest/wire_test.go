@@ -13,15 +13,17 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 )
 
 // statements returns one valid message of each kind about region a.
-func statements(tb testing.TB, fed *testfed.Federation) map[attest.Kind][]byte {
+func statements(tb testing.TB, fed *fsmtest.Federation) map[attest.Kind][]byte {
 	tb.Helper()
 	doc := fed.Document
-	c := &checkpoint.Checkpoint{Origin: doc.Name + "/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: start,
-		Document: doc.Version, DocumentDigest: doc.Digest()}
+	c := &checkpoint.Checkpoint{
+		Origin: doc.Name + "/a", Size: 7, Root: [32]byte{1}, State: [32]byte{2}, TimeMillis: start,
+		Document: doc.Version, DocumentDigest: doc.Digest(),
+	}
 	other := *c
 	other.State[0]++
 	note, err1 := checkpoint.Sign(c, fed.LogKeys["a"])
@@ -33,8 +35,10 @@ func statements(tb testing.TB, fed *testfed.Federation) map[attest.Kind][]byte {
 		lines[r.Name], errs = line, append(errs, err)
 	}
 	made, err3 := certificate.Assemble(note, lines, doc)
-	refusal, err4 := (&certificate.SignedRefusal{Region: "b", Origin: c.Origin, Document: doc.Version, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
-		Code: certificate.RefusedDiverged, Detail: "x"}).Sign(fed.Cosign["b"])
+	refusal, err4 := (&certificate.SignedRefusal{
+		Region: "b", Origin: c.Origin, Document: doc.Version, Size: 7, BodyDigest: certificate.BodyDigest(c.Body()),
+		Code: certificate.RefusedDiverged, Detail: "x",
+	}).Sign(fed.Cosign["b"])
 	evidence, err5 := checkpoint.Contradiction(note, lie).Marshal()
 	if err := errors.Join(append(errs, err1, err2, err3, err4, err5)...); err != nil {
 		tb.Fatal(err)
@@ -42,14 +46,16 @@ func statements(tb testing.TB, fed *testfed.Federation) map[attest.Kind][]byte {
 	message := func(kind attest.Kind, payload []byte) []byte {
 		return (&attest.Message{Kind: kind, Document: doc.Version, Payload: payload}).Encode()
 	}
-	return map[attest.Kind][]byte{attest.KindCheckpoint: message(attest.KindCheckpoint, note),
+	return map[attest.Kind][]byte{
+		attest.KindCheckpoint:  message(attest.KindCheckpoint, note),
 		attest.KindCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]),
 		attest.KindCertificate: message(attest.KindCertificate, made), attest.KindRefusal: message(attest.KindRefusal, refusal),
-		attest.KindEvidence: attest.EncodeEvidence(doc.Version, "a", evidence)}
+		attest.KindEvidence: attest.EncodeEvidence(doc.Version, "a", evidence),
+	}
 }
 
 func TestMessagesAreSignedWithin(t *testing.T) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	for kind, data := range statements(t, fed) {
 		s, err := attest.Open(data, fed.Document)
 		if err != nil || s.Kind != kind || s.Origin != "a" {
@@ -70,8 +76,8 @@ func TestMessagesAreSignedWithin(t *testing.T) {
 
 // TestOtherDocumentsAreNobodysFault: a validator rejects only messages that are invalid under every document.
 func TestOtherDocumentsAreNobodysFault(t *testing.T) {
-	fed := testfed.New(4, 1)
-	next := testfed.New(4, 1, testfed.Later(2))
+	fed := fsmtest.New(4, 1)
+	next := fsmtest.New(4, 1, fsmtest.Later(2))
 	for kind, data := range statements(t, fed) {
 		if _, err := attest.Open(data, next.Document); !errors.Is(err, attest.ErrOtherDocument) {
 			t.Errorf("kind %d under the next document: %v", kind, err)
@@ -98,19 +104,25 @@ func TestMessageLimits(t *testing.T) {
 		bytes int
 		ok    bool
 	}{
-		{attest.KindCheckpoint, checkpoint.NoteBytesMax, true}, {attest.KindCheckpoint, checkpoint.NoteBytesMax + 1, false},
-		{attest.KindCertificate, certificate.NoteBytesMax, true}, {attest.KindCertificate, certificate.NoteBytesMax + 1, false},
-		{attest.KindRefusal, certificate.RefusalBytesMax, true}, {attest.KindRefusal, certificate.RefusalBytesMax + 1, false},
-		{0, 1, false}, {6, 1, false},
+		{attest.KindCheckpoint, checkpoint.NoteBytesMax, true},
+		{attest.KindCheckpoint, checkpoint.NoteBytesMax + 1, false},
+		{attest.KindCertificate, certificate.NoteBytesMax, true},
+		{attest.KindCertificate, certificate.NoteBytesMax + 1, false},
+		{attest.KindRefusal, certificate.RefusalBytesMax, true},
+		{attest.KindRefusal, certificate.RefusalBytesMax + 1, false},
+		{0, 1, false},
+		{6, 1, false},
 	} {
 		data := (&attest.Message{Kind: c.kind, Document: 1, Payload: make([]byte, c.bytes)}).Encode()
 		if _, err := attest.DecodeMessage(data); (err == nil) != c.ok {
 			t.Errorf("kind %d with %d bytes: %v", c.kind, c.bytes, err)
 		}
 	}
-	for name, data := range map[string][]byte{"nothing": nil, "too long": bytes.Repeat([]byte{1}, attest.MessageBytesMax+1), "version alone": {1},
+	for name, data := range map[string][]byte{
+		"nothing": nil, "too long": bytes.Repeat([]byte{1}, attest.MessageBytesMax+1), "version alone": {1},
 		"document 0": (&attest.Message{Kind: 1, Payload: nil}).Encode(), "bytes after it": append((&attest.Message{Kind: 1, Document: 1}).Encode(), 0),
-		"a long form": {1, 0x83, 0x18, 1, 1, 0x40}} {
+		"a long form": {1, 0x83, 0x18, 1, 1, 0x40},
+	} {
 		if _, err := attest.DecodeMessage(data); !errors.Is(err, attest.ErrMessage) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -121,8 +133,10 @@ func TestMessageLimits(t *testing.T) {
 func TestLargestStatementsFit(t *testing.T) {
 	long := strings.Repeat("n", 63)
 	body := (&checkpoint.Checkpoint{Origin: long + "/" + long, Size: 1 << 40, TimeMillis: 1 << 53, Document: 1 << 53}).Body()
-	e := &checkpoint.Evidence{First: make([]byte, checkpoint.NoteBytesMax), Second: make([]byte, checkpoint.NoteBytesMax), Root: tlog.Hash{1},
-		Proof: make(tlog.TreeProof, checkpoint.ProofHashesMax)}
+	e := &checkpoint.Evidence{
+		First: make([]byte, checkpoint.NoteBytesMax), Second: make([]byte, checkpoint.NoteBytesMax), Root: tlog.Hash{1},
+		Proof: make(tlog.TreeProof, checkpoint.ProofHashesMax),
+	}
 	evidence, err := e.Marshal()
 	if err != nil {
 		t.Fatal(err)
@@ -176,7 +190,7 @@ func TestExchangeLimits(t *testing.T) {
 
 // FuzzOpen: every input is either refused, or decoded to a message that encodes to the same bytes.
 func FuzzOpen(f *testing.F) {
-	fed := testfed.New(4, 1)
+	fed := fsmtest.New(4, 1)
 	for _, data := range statements(f, fed) {
 		f.Add(data)
 	}

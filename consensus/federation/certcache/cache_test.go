@@ -5,16 +5,16 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // TestWhatGossipCountsAMessageAmong: nobody can use up an honest region's share of gossip by combining its certificates,
 // or with evidence against itself.
 func TestWhatGossipCountsAMessageAmong(t *testing.T) {
-	r := testregion.New(t, testfed.New(4, 1), "a")
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	r.Session("alice", "s1")
 	first := r.Seal()
 	r.Session("bob", "s2")

@@ -18,15 +18,15 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/crypto/ssh/agent"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/proc"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // TestLitewitnessCosigns: torchwood's litewitness, an independent witness, cosigns a region's certificates while the ledger grows.
 //
-// testdata/litewitness.db is its database with one log in it: origin test/a, no entries yet, the log key of testfed.
+// testdata/litewitness.db is its database with one log in it: origin test/a, no entries yet, the log key of fsmtest.
 //
 //test:all
 func TestLitewitnessCosigns(t *testing.T) {
@@ -48,7 +48,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seed := testfed.Key("litewitness").Seed()
+	seed := fsmtest.Key("litewitness").Seed()
 	key := ed25519.NewKeyFromSeed(seed[:])
 	public, ok := key.Public().(ed25519.PublicKey)
 	if !ok {
@@ -75,7 +75,7 @@ func TestLitewitnessCosigns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := testregion.New(t, testfed.New(4, 1), "a")
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	w, err := NewClient([]Config{{Key: signer.Verifier().String(), URL: "http://" + address}}, r.Machine, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)

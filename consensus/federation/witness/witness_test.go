@@ -23,7 +23,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -38,9 +38,9 @@ type fakeWitness struct {
 	answer   func(w http.ResponseWriter) bool // answers instead, if it returns true
 }
 
-func newFakeWitness(t *testing.T, fed *testfed.Federation) *fakeWitness {
+func newFakeWitness(t *testing.T, fed *fsmtest.Federation) *fakeWitness {
 	t.Helper()
-	seed := testfed.Key("witness").Seed()
+	seed := fsmtest.Key("witness").Seed()
 	signer, err1 := torchwood.NewCosignatureSigner("witness.example/w", ed25519.NewKeyFromSeed(seed[:]))
 	log, err2 := checkpoint.Verifier("test/a", fed.LogKeys["a"].Public())
 	if err1 != nil || err2 != nil {
@@ -100,7 +100,7 @@ func (s *fakeWitness) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // watched returns a region with a witness.
 func watched(t *testing.T) (*testregion.Region, *fakeWitness, *Client) {
 	t.Helper()
-	r := testregion.New(t, testfed.New(4, 1), "a")
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
 	s := newFakeWitness(t, r.Fed)
 	srv := httptest.NewServer(s)
 	t.Cleanup(srv.Close)
@@ -246,7 +246,7 @@ func TestWitnessComesBack(t *testing.T) {
 }
 
 func TestWitnessConfig(t *testing.T) {
-	key := newFakeWitness(t, testfed.New(4, 1)).signer.Verifier().String()
+	key := newFakeWitness(t, fsmtest.New(4, 1)).signer.Verifier().String()
 	for name, tt := range map[string]struct {
 		list []Config
 		ok   bool

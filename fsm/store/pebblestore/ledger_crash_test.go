@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // openLedger opens a store like a voter's, but with short segments.
@@ -41,8 +41,10 @@ func TestLedgerCrashAtEachWrite(t *testing.T) {
 		defer func() { <-serial }()
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 			percent := []int{0, 50, 100}[rng.IntN(3)]
-			taken = append(taken, ledgerCrash{fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}),
-				fmt.Sprintf("%v %s with %d %% kept", op.Kind, op.Path, percent), synced, applied + 1})
+			taken = append(taken, ledgerCrash{
+				fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng}),
+				fmt.Sprintf("%v %s with %d %% kept", op.Kind, op.Path, percent), synced, applied + 1,
+			})
 		}
 		return nil
 	}))
@@ -148,7 +150,7 @@ func applyAll(t *testing.T, st store.Store, log []fsm.Command) [32]byte {
 // ledgerLog returns a region's log: its genesis, proofs in batches, and seals.
 func ledgerLog() (log []fsm.Command) {
 	const start = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
-	fed := testfed.New(1, 3, testfed.Open)
+	fed := fsmtest.New(1, 3, fsmtest.Open)
 	agent := fed.Agent("x", start)
 	add := func(data []byte) { log = append(log, fsm.Command{Index: uint64(len(log)) + 1, Term: 1, Data: data}) }
 	add(fsm.EncodeGenesis(start, fed.Document.Canonical()))

@@ -16,13 +16,13 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -98,7 +98,7 @@ func digestText(d *federation.Document) string { return fmt.Sprintf("%x", d.Dige
 // in steps of some hundred entries.
 func newServed(t *testing.T, sessions int, change ...func(*federation.Document)) *served {
 	t.Helper()
-	r := testregion.New(t, testfed.New(4, 1, append([]func(*federation.Document){testfed.Open}, change...)...), "a")
+	r := testregion.New(t, fsmtest.New(4, 1, append([]func(*federation.Document){fsmtest.Open}, change...)...), "a")
 	s := &served{region: r, docs: map[string][]byte{digestText(r.Document()): r.Document().Canonical()}}
 	s.grow(t, "s", sessions)
 	return s
@@ -413,12 +413,12 @@ func TestAuditOfAForkedLedger(t *testing.T) {
 
 // TestAuditUnderDocuments: the ledger may use a later document than the auditor's, but not an earlier one.
 func TestAuditUnderDocuments(t *testing.T) {
-	r := testregion.New(t, testfed.New(1, 1, testfed.Open), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
 	s := &served{region: r, docs: map[string][]byte{digestText(r.Document()): r.Document().Canonical()}}
 	first := r.Document()
 	s.grow(t, "s", 10)
 	s.certify(t, r.Seal())
-	next := r.Fed.Next(testfed.Stricter)
+	next := r.Fed.Next(fsmtest.Stricter)
 	adopt := r.Fed.Operator("a", r.Now).Sign("federation.adopt", next.Adopts(), "")
 	if rec := r.Apply(fsm.EncodeAdopt(r.Now, adopt.Canonical(), next.Document.Canonical())).Receipts[0]; !rec.Accepted() {
 		t.Fatal(rec.Message())
@@ -434,9 +434,9 @@ func TestAuditUnderDocuments(t *testing.T) {
 		"none at hand":   {nil, true},
 		"the first":      {first, true},
 		"the second":     {next.Document, true},
-		"one to come":    {next.Next(testfed.Open).Document, false},
-		"another first":  {testfed.New(1, 1).Document, false},
-		"another second": {testfed.New(1, 1, testfed.Open).Next(testfed.Lenient).Document, false},
+		"one to come":    {next.Next(fsmtest.Open).Document, false},
+		"another first":  {fsmtest.New(1, 1).Document, false},
+		"another second": {fsmtest.New(1, 1, fsmtest.Open).Next(fsmtest.Lenient).Document, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := s.config(store.NewMemory())
@@ -471,7 +471,7 @@ func TestAuditCannotBeMade(t *testing.T) {
 		"another federation": {func(_ *served, cfg *audit.Config) { d := *cfg.Document; d.Name = "other"; cfg.Document = &d }, `federation "test"`},
 		"no source":          {func(_ *served, cfg *audit.Config) { cfg.Source = nil }, "Source"},
 		"a document without the region": {func(_ *served, cfg *audit.Config) {
-			cfg.Document = testfed.New(1, 1, func(d *federation.Document) { d.Regions[0].Name = "z" }).Document
+			cfg.Document = fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].Name = "z" }).Document
 		}, `region "a"`},
 	} {
 		copied := *s
@@ -497,7 +497,7 @@ func TestAuditCannotBeMade(t *testing.T) {
 // TestAuditOfWitnessedCertificates checks that signatures of outside witnesses do no harm.
 func TestAuditOfWitnessedCertificates(t *testing.T) {
 	s := newServed(t, 310)
-	line, err := certificate.Cosign(bodyOf(t, s.newest), "witness.example", testfed.Key("witness"), testregion.CosignSeconds)
+	line, err := certificate.Cosign(bodyOf(t, s.newest), "witness.example", fsmtest.Key("witness"), testregion.CosignSeconds)
 	if err != nil {
 		t.Fatal(err)
 	}

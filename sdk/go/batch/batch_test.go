@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/sdk/go/batch"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -56,8 +56,8 @@ func (r *region) SubmitAll(_ context.Context, lines [][]byte) (results []client.
 
 func newBatch(t *testing.T) (*batch.Batch, *region) {
 	t.Helper()
-	r := &region{Region: testregion.New(t, testfed.New(1, 1, testfed.Open), "a")}
-	return &batch.Batch{Region: r, Sender: client.Sender{Key: testfed.Key("alice"), Texts: client.TextsPlain}, Report: func(o batch.Result) error {
+	r := &region{Region: testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")}
+	return &batch.Batch{Region: r, Sender: client.Sender{Key: fsmtest.Key("alice"), Texts: client.TextsPlain}, Report: func(o batch.Result) error {
 		switch {
 		case o.Receipt == nil:
 			r.outcomes += "?"
@@ -97,8 +97,10 @@ func TestRequests(t *testing.T) {
 		"the steps of a session go together": {lines: work, requests: []int{4}, outcomes: "++++"},
 		"two sessions in step":               {lines: []string{open("a"), open("b"), step("a", "active"), step("b", "active")}, requests: []int{4}, outcomes: "++++"},
 		"full requests":                      {lines: many, requests: []int{client.BatchLinesMax, client.BatchLinesMax, 1}, outcomes: strings.Repeat("+", len(many))},
-		"steps after a refusal are signed again": {lines: []string{open("a"), step("a", "validated"), step("a", "active"), open("b"), step("a", "computing")},
-			requests: []int{5, 2}, outcomes: "+-+++"},
+		"steps after a refusal are signed again": {
+			lines:    []string{open("a"), step("a", "validated"), step("a", "active"), open("b"), step("a", "computing")},
+			requests: []int{5, 2}, outcomes: "+-+++",
+		},
 		"a session that exists is continued": {lines: []string{open("a"), open("a"), step("a", "active")}, requests: []int{3, 1}, outcomes: "+-+"},
 		"other proofs keep their place":      {lines: []string{open("a"), named, step("b", "active")}, requests: []int{1, 1, 1}, outcomes: "+++"},
 		"a new policy":                       {lines: work, region: region{oldFirst: true}, requests: []int{4, 4}, outcomes: "++++"},

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -23,7 +23,7 @@ import (
 func Example_offline() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node, err := testnode.Start(ctx) // in your program: a node of your region
+	node, err := nodetest.Start(ctx) // in your program: a node of your region
 	if err != nil {
 		panic(err)
 	}
@@ -74,8 +74,8 @@ func Example_offline() {
 
 // A child can imitate the names of its parent's federation, regions and agents.
 func TestEntryOfAChildIsNotAnOwnOne(t *testing.T) {
-	parent := testfed.New(1, 1)
-	child := testfed.NewChild("twin", 1, testfed.Later(3), func(d *federation.Document) { d.Name = parent.Document.Name })
+	parent := fsmtest.New(1, 1)
+	child := fsmtest.NewChild("twin", 1, fsmtest.Later(3), func(d *federation.Document) { d.Name = parent.Document.Name })
 	r := testregion.New(t, child.Federation, "a")
 	_, active := r.Session("alice", "s1")
 	text, err := testregion.Anchor(t, parent, child, r.Bundle(r.Seal(), active.Index, "")).Marshal()
@@ -97,7 +97,7 @@ func TestEntryOfAChildIsNotAnOwnOne(t *testing.T) {
 }
 
 func TestTrust(t *testing.T) {
-	doc := testfed.New(1, 1).Document
+	doc := fsmtest.New(1, 1).Document
 	t1, err := bundle.NewTrust(doc.Canonical(), "")
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func TestTrust(t *testing.T) {
 
 // FuzzCheckEvidence: nothing convicts a region that has signed nothing.
 func FuzzCheckEvidence(f *testing.F) {
-	doc := testfed.New(2, 1).Document
+	doc := fsmtest.New(2, 1).Document
 	for _, seed := range []string{`{"region":"b","evidence":"AQ=="}`, `{"region":"z","evidence":""}`, `{"evidence":"AQ=="}`, `{}`} {
 		f.Add([]byte(seed))
 	}

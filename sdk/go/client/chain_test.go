@@ -17,10 +17,10 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -46,8 +46,8 @@ func inWorld(t *testing.T, run func(*world), change ...func(*federation.Document
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(time.Until(time.UnixMilli(testregion.Start)))
 		w := &world{
-			Region: testregion.New(t, testfed.New(1, 1, append(change, testfed.Open, testfed.Rules)...), "a"), t: t, entries: map[string]int{},
-			sender: client.Sender{Key: testfed.Key("alice"), AgentID: "alice", Texts: client.TextsPlain},
+			Region: testregion.New(t, fsmtest.New(1, 1, append(change, fsmtest.Open, fsmtest.Rules)...), "a"), t: t, entries: map[string]int{},
+			sender: client.Sender{Key: fsmtest.Key("alice"), AgentID: "alice", Texts: client.TextsPlain},
 		}
 		w.client = newClient(t, &script{reply: w.serve}, client.Config{RetriesMax: -1})
 		run(w)
@@ -348,7 +348,7 @@ func TestChainWaitsForAnEnvelopeFromTheFuture(t *testing.T) {
 	for setBack, want := range map[time.Duration]client.StepStatus{0: client.Undecided, 9 * time.Minute: client.Undecided, time.Hour: client.Dead} {
 		var c client.Chain[int]
 		must(c.Sign(client.Step[int]{Payload: must(client.Opening("s"))}, func(p *client.Payload) (*client.Proof, error) {
-			return client.Complete(p, client.Sender{Key: testfed.Key("alice")}, client.Context{})
+			return client.Complete(p, client.Sender{Key: fsmtest.Key("alice")}, client.Context{})
 		}))
 		refusal := client.ProofResult{Receipt: &client.Receipt{Code: pci.RejectTimestampFuture}}
 		if got := c.Take([]client.ProofResult{refusal}, time.Now().Add(-setBack))[0].Status; got != want {
@@ -399,7 +399,7 @@ func TestRecorderSurvivesAFaultAtEachLine(t *testing.T) {
 		"a lost request":     func(w *world) { once(w, true, false) },
 		"a lost answer":      func(w *world) { once(w, false, true) },
 		"a long delay":       func(*world) { <-time.After(time.Hour) },
-		"a new constitution": func(w *world) { w.adopt(testfed.Stricter) },
+		"a new constitution": func(w *world) { w.adopt(fsmtest.Stricter) },
 		"a new document":     func(w *world) { w.adopt(func(*federation.Document) {}) },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/shell"
-	"github.com/bizra/bizra/sdk/go/testnode"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // must panics at an error. A real program would tell its user what to do.
@@ -41,7 +41,7 @@ const step = `{"action": "session.transition", "data": {"session": "build-17", "
 func Example_recorder() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node := must(testnode.Start(ctx)) // in your program: a node of your region
+	node := must(nodetest.Start(ctx)) // in your program: a node of your region
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
@@ -70,7 +70,7 @@ func Example_recorder() {
 func ExampleRecorder_Flush() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node := must(testnode.Start(ctx))
+	node := must(nodetest.Start(ctx))
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
@@ -92,7 +92,7 @@ func ExampleRecorder_Flush() {
 func ExampleClient_Submit() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node := must(testnode.Start(ctx))
+	node := must(nodetest.Start(ctx))
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
@@ -116,7 +116,7 @@ func ExampleClient_Submit() {
 func ExampleClient_SubmitAll() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node := must(testnode.Start(ctx))
+	node := must(nodetest.Start(ctx))
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
@@ -144,7 +144,7 @@ func ExampleClient_SubmitAll() {
 func ExampleClient_Await() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node := must(testnode.Start(ctx))
+	node := must(nodetest.Start(ctx))
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
@@ -171,7 +171,7 @@ func ExampleClient_Await() {
 func ExampleClient_Events() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node := must(testnode.Start(ctx))
+	node := must(nodetest.Start(ctx))
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
@@ -199,15 +199,17 @@ func ExampleClient_Events() {
 func ExampleClient_Judge() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node := must(testnode.Start(ctx))
+	node := must(nodetest.Start(ctx))
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()
 
 	for _, place := range []string{"temporary", "home"} {
 		payload := must(client.ParsePayload([]byte(fmt.Sprintf(step, "computing", "rm -rf "+place, "delete", place))))
-		j := must(c.Judge(ctx, client.Question{AgentID: "builder", Action: payload.Action, Data: payload.Data.AppendCanonical(nil),
-			IhsanScore: client.IhsanScoreDefault, SNRScore: client.SNRScoreDefault}))
+		j := must(c.Judge(ctx, client.Question{
+			AgentID: "builder", Action: payload.Action, Data: payload.Data.AppendCanonical(nil),
+			IhsanScore: client.IhsanScoreDefault, SNRScore: client.SNRScoreDefault,
+		}))
 		fmt.Println(j.Passed, j.DecidedBy) // and j.Message says what would pass
 	}
 	// Output:
@@ -219,7 +221,7 @@ func ExampleClient_Judge() {
 func ExampleClient_Approve() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	node := must(testnode.Start(ctx, testfed.Rules))
+	node := must(nodetest.Start(ctx, fsmtest.Rules))
 	defer func() { must(0, node.Stop()) }()
 	c := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer c.Close()

@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/shell"
-	"github.com/bizra/bizra/sdk/go/testnode"
 )
 
 // recording is a client of a real node, behind a proxy that can withhold the node's answers.
@@ -29,7 +29,7 @@ type recording struct {
 
 func newRecording(t *testing.T) *recording {
 	t.Helper()
-	node, err := testnode.Start(t.Context())
+	node, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

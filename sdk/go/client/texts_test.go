@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/testnode"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -16,7 +16,7 @@ import (
 //
 //test:e2e
 func TestTextsAreBesideTheLedger(t *testing.T) {
-	node, err := testnode.Start(t.Context())
+	node, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // TestWhatVotersWaitFor: `bizra status` says why a change of the voters is not finished.
@@ -27,7 +27,7 @@ func TestWhatVotersWaitFor(t *testing.T) {
 
 // TestResolve checks that an operator who adds to the signatures of others cannot name a voter by what a node calls it.
 func TestResolve(t *testing.T) {
-	key := testfed.New(1, 1).Document.Regions[0].Voters[0].NodeKey.String()
+	key := fsmtest.New(1, 1).Document.Regions[0].Voters[0].NodeKey.String()
 	s := &client.Status{Region: "eu", Voters: []client.VoterStatus{{Name: "eu-1", NodeKey: key, PeerID: "12D3KooW"}}}
 	first, second := &Operator{}, &Operator{Signed: &federation.Cosigners{Signatures: make([]federation.OperatorSignature, 1)}}
 	for _, c := range []struct {

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/predict"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 const listing = `{"session":"s","to":"computing","operation":"list_files","operation_type":"shell","intent":"list files",
@@ -22,7 +22,7 @@ func ask(data string) client.Question {
 }
 
 func TestAMemoryThatARuleMatchesIsNotPredictedToPass(t *testing.T) {
-	j := predict.New(new(testfed.Constitution("version: 3\nextends: default")))
+	j := predict.New(new(fsmtest.Constitution("version: 3\nextends: default")))
 	for scope, matches := range map[string]bool{"person": false, "team:web": true} {
 		q := ask(`{"scope":"` + scope + `"}`)
 		q.Action = "memory.store"
@@ -34,7 +34,7 @@ func TestAMemoryThatARuleMatchesIsNotPredictedToPass(t *testing.T) {
 
 // TestPredict checks the order of the gates, including those that depend on the region's knowledge.
 func TestPredict(t *testing.T) {
-	law := testfed.Constitution("version: 3\nrules: [{name: home, deny: {does: delete, where: home}, message: Delete files of the project only.}]")
+	law := fsmtest.Constitution("version: 3\nrules: [{name: home, deny: {does: delete, where: home}, message: Delete files of the project only.}]")
 	j, err := predict.Parse(law.Canonical())
 	if err != nil {
 		t.Fatal(err)

@@ -6,7 +6,7 @@ import (
 	"io"
 
 	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/service/hook/relay"
 )
 
@@ -63,7 +63,7 @@ func (a *Answer) Write(e *Event, out, errOut io.Writer) int {
 }
 
 func (a *Answer) output(e *Event) output {
-	decision, reason := a.Verdict, words.Clip(a.Reason, reasonBytesMax)
+	decision, reason := a.Verdict, format.Clip(a.Reason, reasonBytesMax)
 	switch {
 	case e.Kind != BeforeTool:
 		decision = "" // only tool calls need a decision
@@ -95,6 +95,6 @@ func (a *Answer) output(e *Event) output {
 
 // Block denies a tool call by the exit code. This works without a valid event.
 func Block(errOut io.Writer, reason string) int {
-	_, _ = fmt.Fprintf(errOut, "bizra-hook: %s\n", words.Clip(reason, reasonBytesMax)) // the exit code blocks even if this fails
+	_, _ = fmt.Fprintf(errOut, "bizra-hook: %s\n", format.Clip(reason, reasonBytesMax)) // the exit code blocks even if this fails
 	return ExitBlocked
 }

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // Hook describes the hook to install, and the settings for it.
@@ -139,18 +139,18 @@ func (c *CLI) plan(h Hook) (*Plan, place, error) {
 // failure into the exit code that blocks. At other events this exit code has another meaning, such as "continue working",
 // so there a failure only causes a warning.
 func (h Hook) command(c *CLI, event string) string {
-	program := words.Quoted(h.Program)
+	program := format.Quoted(h.Program)
 	if h.Project != "" && !h.Managed { // a project's settings are also used on other machines
 		program = `"$HOME"/.bizra/bin/` + programMark
 	}
 	run := program + " --cli " + c.Name
 	if h.Home != "" {
-		run += " --home " + words.Quoted(h.Home)
+		run += " --home " + format.Quoted(h.Home)
 	}
 	if kindOf(event) != BeforeTool {
 		return run + " || exit 1"
 	}
-	return run + " || { [ $? = 2 ] || echo " + words.Quoted(missingText) + " >&2; exit 2; }"
+	return run + " || { [ $? = 2 ] || echo " + format.Quoted(missingText) + " >&2; exit 2; }"
 }
 
 //go:embed opencode.js
@@ -174,7 +174,7 @@ func (h Hook) plugin() string {
 type OtherHomeError struct{ File, Home string }
 
 func (e *OtherHomeError) Error() string {
-	return fmt.Sprintf("%s has the hook of another bizra home, %s: to remove it, run `BIZRA_HOME=%s bizra down`", e.File, e.Home, words.Quoted(e.Home))
+	return fmt.Sprintf("%s has the hook of another bizra home, %s: to remove it, run `BIZRA_HOME=%s bizra down`", e.File, e.Home, format.Quoted(e.Home))
 }
 
 var quotedText = regexp.MustCompile(`"(?:[^"\\\n]|\\.)*"`)

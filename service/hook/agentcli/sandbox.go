@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 )
 
 // Sandbox is what the settings of a CLI say about its own sandbox. A flag on the CLI's command line can still override them.
@@ -49,7 +49,7 @@ func (c *CLI) Sandbox(env Env, folder string) Sandbox {
 		if whole := s.sandbox("", "tools.sandbox", "tools.sandbox.enabled"); whole.On {
 			return whole
 		}
-		return s.sandbox("set security.toolSandboxing to true in "+words.Tilde(user), "security.toolSandboxing", "tools.sandbox")
+		return s.sandbox("set security.toolSandboxing to true in "+format.Tilde(user), "security.toolSandboxing", "tools.sandbox")
 	}
 	return Sandbox{Text: "it has none", Advice: "run it in a container, or as another user"}
 }
@@ -86,7 +86,7 @@ const offByDefault = "off by default"
 func (s settings) sandbox(advice string, names ...string) Sandbox {
 	for _, name := range names {
 		if v, ok := s[name]; ok {
-			why := fmt.Sprintf("%s sets %s to %.40s", words.Tilde(v.source), name, v.value)
+			why := fmt.Sprintf("%s sets %s to %.40s", format.Tilde(v.source), name, v.value)
 			if slices.Contains([]string{"", "false", "0", "danger-full-access", ":danger-full-access"}, v.value) {
 				return Sandbox{Text: "off: " + why, Advice: advice}
 			}

@@ -15,10 +15,9 @@ import (
 	"path/filepath"
 	"strconv"
 	"time"
-)
 
-// EnvHome is the environment variable with the path of the hooks' home.
-const EnvHome = "BIZRA_HOME"
+	"github.com/bizra/bizra/internal/userhome"
+)
 
 // FileSocket is the service's socket in a home.
 const FileSocket = "hook.sock"
@@ -28,33 +27,6 @@ const AnswerTimeout = 20 * time.Second
 
 // ExitBlocked is the exit code with which a hook blocks a tool call.
 const ExitBlocked = 2
-
-// HomeDir returns the path of the user's home for hooks: $BIZRA_HOME, otherwise ~/.bizra.
-func HomeDir() (string, error) {
-	if dir := os.Getenv(EnvHome); dir != "" {
-		return filepath.Abs(dir)
-	}
-	home, err := os.UserHomeDir()
-	if err != nil {
-		return "", fmt.Errorf("find the home folder: %w: set %s", err, EnvHome)
-	}
-	return filepath.Join(home, ".bizra"), nil
-}
-
-// FileSigned is the file in a home with the settings that the approver has signed.
-const FileSigned = "signed.json"
-
-// HookHome returns the home for a hook without the option --home. If an agent CLI runs the hook and ~/.bizra has signed settings, it
-// ignores $BIZRA_HOME. Otherwise a variable in the settings of a project could replace them.
-func HookHome(cli string) (string, error) {
-	if user, err := os.UserHomeDir(); err == nil && cli != "" && os.Getenv(EnvHome) != "" {
-		dir := filepath.Join(user, ".bizra")
-		if _, err := os.Stat(filepath.Join(dir, FileSigned)); err == nil {
-			return dir, nil
-		}
-	}
-	return HomeDir()
-}
 
 // Caller describes the hook process that sends an event.
 type Caller struct {
@@ -73,7 +45,7 @@ func Flags(program string, args []string, errOut io.Writer) (cli, home string, e
 	f := flag.NewFlagSet(program, flag.ContinueOnError)
 	f.SetOutput(errOut)
 	f.StringVar(&cli, "cli", "", "the agent CLI that runs the hook, such as claude")
-	f.StringVar(&home, "home", "", "the folder with keys, outbox and log (default: $"+EnvHome+", or ~/.bizra)")
+	f.StringVar(&home, "home", "", "the folder with keys, outbox and log (default: $"+userhome.Env+", or ~/.bizra)")
 	f.Usage = func() {
 		_, _ = fmt.Fprintf(errOut, "usage: %s [--cli NAME] [--home DIR] < EVENT\n", program) // the CLI needs only the exit code
 	}

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/internal/words"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -37,7 +37,7 @@ func (s *Server) Audit(ctx context.Context, text []byte, positions int, c *Calib
 	if err != nil {
 		return Result{}, err
 	}
-	got := Result{Audit: wire.Audit{Receipt: Digest(text), Provider: r.Provider, Model: words.Clip(r.Model, 256), Weights: words.Clip(r.Weights, 80)}}
+	got := Result{Audit: wire.Audit{Receipt: Digest(text), Provider: r.Provider, Model: format.Clip(r.Model, 256), Weights: format.Clip(r.Weights, 80)}}
 	verdict := func(verdict, reason string) (Result, error) {
 		got.Verdict, got.Reason = verdict, reason
 		return got, nil

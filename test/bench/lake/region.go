@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/test/kit/proc"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -29,8 +29,10 @@ func startRegion(ctx context.Context, bizra, dir string) (*proc.Node, error) {
 			return nil, err
 		}
 	}
-	return proc.Start(proc.Config{Binary: bizra, Home: filepath.Join(dir, "a-1"), Log: filepath.Join(dir, "a-1.log"),
-		Flags: []string{"--open-entries", "--activity=false"}}) // the index would still be catching up during the export
+	return proc.Start(proc.Config{
+		Binary: bizra, Home: filepath.Join(dir, "a-1"), Log: filepath.Join(dir, "a-1.log"),
+		Flags: []string{"--open-entries", "--activity=false"},
+	}) // the index would still be catching up during the export
 }
 
 // fill submits sessions until the ledger has at least the given number of entries, and waits until they are certified. It returns their number.

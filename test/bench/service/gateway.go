@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/test/kit/proc"
+	"github.com/bizra/bizra/internal/proc"
 )
 
 const (
@@ -134,8 +134,10 @@ func (s *service) gateway(ctx context.Context, w io.Writer, o options) error {
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
-	for i, command := range map[int][]string{0: {self, "serve", routes[0].address, ""}, 1: {self, "serve", routes[1].address, backend},
-		3: {o.liteLLM, "--config", s.path("litellm.yaml"), "--host", "127.0.0.1", "--port", port(routes[3])}} {
+	for i, command := range map[int][]string{
+		0: {self, "serve", routes[0].address, ""}, 1: {self, "serve", routes[1].address, backend},
+		3: {o.liteLLM, "--config", s.path("litellm.yaml"), "--host", "127.0.0.1", "--port", port(routes[3])},
+	} {
 		c := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // this program, and the one that the caller installed
 		c.Env, c.Stderr = []string{"HOME=" + s.home, "LITELLM_LOCAL_MODEL_COST_MAP=True", "LITELLM_LOG=ERROR", "LITELLM_MASTER_KEY=" + routes[3].token}, os.Stderr
 		if err := c.Start(); err != nil {

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/test/kit/proc"
+	"github.com/bizra/bizra/internal/proc"
 )
 
 const (

@@ -20,7 +20,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/bizra/bizra/test/kit/proc"
+	"github.com/bizra/bizra/internal/proc"
 )
 
 func main() {

@@ -15,15 +15,15 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/memnet"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Region is region "a" of a federation of one region.
 type Region struct {
-	Fed   *testfed.Federation
+	Fed   *fsmtest.Federation
 	Nodes []*Node // voters first, then members
 
 	newHost func(*pci.PrivateKey) (host.Host, error)
@@ -66,10 +66,10 @@ func (r *Region) NewHost(t testing.TB, key *pci.PrivateKey) host.Host {
 
 func newRegion(t testing.TB, voters, members int, newHost func(*pci.PrivateKey) (host.Host, error)) *Region {
 	t.Helper()
-	r := &Region{Fed: testfed.New(1, max(voters, 1), testfed.Open), newHost: newHost}
+	r := &Region{Fed: fsmtest.New(1, max(voters, 1), fsmtest.Open), newHost: newHost}
 	keys := r.Fed.Nodes["a"][:voters]
 	for i := range members {
-		keys = append(keys, testfed.Key(fmt.Sprintf("member-%d", i)))
+		keys = append(keys, fsmtest.Key(fmt.Sprintf("member-%d", i)))
 	}
 	var ids []peer.ID
 	for _, key := range keys {

@@ -13,10 +13,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sim/memnet"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Latencies of links inside a region and between regions.
@@ -27,7 +27,7 @@ const (
 
 // Net is a federation and its network.
 type Net struct {
-	Fed   *testfed.Federation
+	Fed   *fsmtest.Federation
 	Net   *memnet.Network
 	Nodes map[string][]*Node // by region, voters first
 	// Tap receives everything that is written, if it is set.
@@ -48,7 +48,7 @@ type Node struct {
 // New creates a federation with regions a, b, c and so on, each with the given numbers of voters and members. It panics if the arguments
 // are invalid.
 func New(regions, voters, members int) *Net {
-	n := &Net{Fed: testfed.New(regions, voters), Nodes: make(map[string][]*Node), regions: make(map[peer.ID]string)}
+	n := &Net{Fed: fsmtest.New(regions, voters), Nodes: make(map[string][]*Node), regions: make(map[peer.ID]string)}
 	n.Net = memnet.New(memnet.Config{Latency: n.latency, Tap: func(from, to peer.ID, proto protocol.ID, data []byte) {
 		if n.Tap != nil {
 			n.Tap(from, to, proto, data)
@@ -57,7 +57,7 @@ func New(regions, voters, members int) *Net {
 	for _, r := range n.Fed.Document.Regions {
 		keys := append([]*pci.PrivateKey(nil), n.Fed.Nodes[r.Name]...)
 		for i := range members {
-			keys = append(keys, testfed.Key(fmt.Sprintf("%s-member-%d", r.Name, i)))
+			keys = append(keys, fsmtest.Key(fmt.Sprintf("%s-member-%d", r.Name, i)))
 		}
 		for i, k := range keys {
 			n.Nodes[r.Name] = append(n.Nodes[r.Name], &Node{Region: r.Name, Index: i, Voter: i < voters, Host: n.NewHost(r.Name, k)})

@@ -9,9 +9,9 @@ import (
 	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 )
 
 // Start is the log time of the genesis entry: 2026-03-02T12:00:00Z.
@@ -22,18 +22,18 @@ const CosignSeconds = 1_772_452_801
 
 // Region is a founded region.
 type Region struct {
-	Fed     *testfed.Federation
+	Fed     *fsmtest.Federation
 	Name    string
 	Machine *fsm.Machine
 	Now     int64 // the leader's clock, Unix milliseconds
 
 	t        testing.TB
-	operator *testfed.Sender
+	operator *fsmtest.Sender
 	index    uint64
 }
 
 // New creates a region of a federation.
-func New(t testing.TB, fed *testfed.Federation, name string) *Region {
+func New(t testing.TB, fed *fsmtest.Federation, name string) *Region {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: name})
 	must(t, err)
@@ -73,12 +73,12 @@ func (r *Region) Accept(proof *pci.Envelope) fsm.Receipt {
 }
 
 // Session registers an agent, opens a session for it and makes the session active.
-func (r *Region) Session(agent, id string) (*testfed.Sender, fsm.Receipt) {
+func (r *Region) Session(agent, id string) (*fsmtest.Sender, fsm.Receipt) {
 	r.t.Helper()
 	a := r.Fed.Agent(agent, r.Now)
 	r.Accept(r.operator.Register(r.Name, a))
 	opened := r.Accept(a.Sign("session.open", map[string]any{"region": r.Name, "session": id}, ""))
-	return a, r.Accept(a.Sign("session.transition", testfed.Transition(id, "active"), opened.Head))
+	return a, r.Accept(a.Sign("session.transition", fsmtest.Transition(id, "active"), opened.Head))
 }
 
 // Seal seals the ledger. The test fails if nothing was appended since the last seal.
@@ -107,7 +107,7 @@ func (r *Region) Certify(seal *fsm.Seal) []byte {
 }
 
 // Certify returns the certificate of a checkpoint, signed by its region and the others.
-func Certify(t testing.TB, fed *testfed.Federation, c *checkpoint.Checkpoint) []byte {
+func Certify(t testing.TB, fed *fsmtest.Federation, c *checkpoint.Checkpoint) []byte {
 	t.Helper()
 	note, err := checkpoint.Sign(c, fed.LogKeys[c.Region()])
 	must(t, err)
@@ -117,7 +117,7 @@ func Certify(t testing.TB, fed *testfed.Federation, c *checkpoint.Checkpoint) []
 }
 
 // Cosign returns the cosignatures of all other regions for a checkpoint.
-func Cosign(t testing.TB, fed *testfed.Federation, c *checkpoint.Checkpoint) map[string][]byte {
+func Cosign(t testing.TB, fed *fsmtest.Federation, c *checkpoint.Checkpoint) map[string][]byte {
 	t.Helper()
 	lines := make(map[string][]byte, len(fed.Document.Regions))
 	for i := range fed.Document.Regions {
@@ -150,7 +150,7 @@ func (r *Region) Bundle(seal *fsm.Seal, index int64, session string) *certificat
 
 // Anchor registers a child in a new region a of a parent, and anchors the certificate of the child's bundle there. It returns the
 // bundle through the parent.
-func Anchor(t testing.TB, parent *testfed.Federation, child *testfed.Child, b *certificate.Bundle) *certificate.Bundle {
+func Anchor(t testing.TB, parent *fsmtest.Federation, child *fsmtest.Child, b *certificate.Bundle) *certificate.Bundle {
 	t.Helper()
 	r := New(t, parent, "a")
 	r.Accept(child.Register(r.operator, r.Name))

@@ -4,16 +4,16 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
 // TestCallsPassEveryGate runs the benchmarks' workload on a state machine with the default rules.
 func TestCallsPassEveryGate(t *testing.T) {
 	const now, calls = 1772452800000, 6
-	fed := testfed.New(1, 1, testfed.DefaultRules, testfed.Open)
+	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open)
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
 	if err != nil {
 		t.Fatal(err)

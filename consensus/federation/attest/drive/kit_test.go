@@ -13,9 +13,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/federation/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/test/kit/testfed"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
 
@@ -38,7 +38,7 @@ type zone struct {
 	voters   []*voter
 	leader   *voter
 	seals    int64
-	operator *testfed.Sender
+	operator *fsmtest.Sender
 	count    int
 }
 

@@ -27,13 +27,13 @@ import (
 
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/internal/userfile"
+	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/backup"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/storage/lake"
 	"github.com/bizra/bizra/storage/lake/table"
+	"github.com/bizra/bizra/storage/userfile"
 )
 
 const (
@@ -84,14 +84,18 @@ func (c *command) commands() *cobra.Command {
 
 LAKE is a folder, s3://bucket/prefix, or the http(s) address of a REST catalog.
 Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the table or the ledger is not valid.`}
-	export := &cobra.Command{Use: "export LAKE", Short: "Append a region's certified entries to its table", RunE: c.with(c.export),
+	export := &cobra.Command{
+		Use: "export LAKE", Short: "Append a region's certified entries to its table", RunE: c.with(c.export),
 		Long: `export checks the entries of a node or a backup against their certificate, and appends the new ones to the table
 LAKE/FEDERATION/REGION. You can interrupt it at any moment. Whoever can read the lake can read every entry.`,
-		Example: "  bizra-lake export lake\n  bizra-lake export s3://audit/lake --federation federation.json --reader-key reader.key --every 1m"}
-	verify := &cobra.Command{Use: "verify LAKE --federation FILE", Short: "Check that no row was dropped, added or changed", RunE: c.with(c.verify),
+		Example: "  bizra-lake export lake\n  bizra-lake export s3://audit/lake --federation federation.json --reader-key reader.key --every 1m",
+	}
+	verify := &cobra.Command{
+		Use: "verify LAKE --federation FILE", Short: "Check that no row was dropped, added or changed", RunE: c.with(c.verify),
 		Long: `verify checks each table of the federation: its certificate, the root of its entries, and every column. It names the first
 row that differs. With --node or --backup, it also says how far the table is behind, and can name every changed entry.`,
-		Example: "  bizra-lake verify lake --federation ~/.bizra-dev/federation.json"}
+		Example: "  bizra-lake verify lake --federation ~/.bizra-dev/federation.json",
+	}
 	root.AddCommand(export, verify)
 	f := root.PersistentFlags()
 	f.StringSliceVar(&c.nodes, "node", nil, "URL of a node, or of several nodes of one region (default for export: $BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
@@ -157,7 +161,7 @@ func (c *command) openSource(needed bool) (err error) {
 	}
 	if c.nodes == nil && needed {
 		node := nodeDefault
-		home, _ := relay.HomeDir()
+		home, _ := userhome.Dir()
 		if _, err := os.Stat(filepath.Join(home, "node.sock")); err == nil && home != "" {
 			node = "unix://" + filepath.Join(home, "node.sock")
 		}

@@ -10,13 +10,13 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/test/kit/testfed"
+	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // writeBackup writes a backup of four entries, and its federation document.
 func writeBackup(t *testing.T, dir string) {
-	r := testregion.New(t, testfed.NewDrawn(dir, 1, 1), "a")
+	r := testregion.New(t, fsmtest.NewDrawn(dir, 1, 1), "a")
 	r.Session("ada", "work")
 	d := r.Document()
 	files := map[string][]byte{"checkpoint": r.Certify(r.Seal()), "federation.json": d.Canonical(), fmt.Sprintf("documents/%x.json", d.Digest()): d.Canonical()}

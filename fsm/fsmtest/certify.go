@@ -1,0 +1,15 @@
+package fsmtest
+
+import (
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/checkpoint"
+)
+
+// Certify returns the command that records a region's seal as certified, so that the region can make further seals. It
+// contains only the checkpoint note, because Apply does not verify the other regions' signatures.
+func (f *Federation) Certify(s *fsm.Seal) []byte {
+	c := s.Checkpoint()
+	signed, err := checkpoint.Sign(c, f.LogKeys[c.Region()])
+	must(err)
+	return fsm.EncodeCertify(s.Number, signed)
+}

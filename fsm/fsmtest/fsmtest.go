@@ -1,0 +1,250 @@
+// Package fsmtest creates federations for tests: documents with all their private keys, derived from a seed, and agents that
+// sign. Only tests import it.
+package fsmtest
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/pci"
+)
+
+// Federation is a document with its private keys.
+type Federation struct {
+	Document  *federation.Document
+	LogKeys   map[string]*pci.PrivateKey   // by region
+	Cosign    map[string]*pci.PrivateKey   // by region
+	Operators map[string]*pci.PrivateKey   // by region
+	Nodes     map[string][]*pci.PrivateKey // by region, in the order of its voters
+}
+
+// RegionNames returns the names of the regions: a, b, c and so on, or r000, r001 and so on if there are more than 26.
+func RegionNames(regions int) []string {
+	names := make([]string, regions)
+	for i := range names {
+		names[i] = string(rune('a' + i))
+		if regions > 26 {
+			names[i] = fmt.Sprintf("r%03d", i)
+		}
+	}
+	return names
+}
+
+// Key derives a key from a label.
+func Key(label string) *pci.PrivateKey {
+	return pci.NewKeyFromSeed(sha256.Sum256([]byte("fsmtest:" + label)))
+}
+
+// Sign returns a signature by a private key.
+func Sign(key *pci.PrivateKey, message []byte) [64]byte {
+	signature, _ := key.Sign(message) // never fails
+	return signature
+}
+
+// Constitution parses a constitution. It panics if the text is not valid.
+func Constitution(yaml string) constitution.Constitution {
+	c, err := constitution.Parse([]byte(yaml))
+	must(err)
+	return *c
+}
+
+// New creates a federation with this number of regions ([RegionNames]) and voters in each. Its constitution has the default
+// numbers and no rules. To add some, use [Rules] or [DefaultRules].
+func New(regions, voters int, change ...func(*federation.Document)) *Federation {
+	return NewDrawn("", regions, voters, change...)
+}
+
+// NewDrawn is like [New], but also derives the keys from a label.
+func NewDrawn(label string, regions, voters int, change ...func(*federation.Document)) *Federation {
+	f := &Federation{
+		Document: &federation.Document{Version: 1, Name: "test", Constitution: Constitution("version: 3")},
+		LogKeys:  map[string]*pci.PrivateKey{}, Cosign: map[string]*pci.PrivateKey{}, Operators: map[string]*pci.PrivateKey{},
+		Nodes: map[string][]*pci.PrivateKey{},
+	}
+	for _, name := range RegionNames(regions) {
+		f.LogKeys[name], f.Cosign[name], f.Operators[name] = Key(label+name+"-log"), Key(label+name+"-cosign"), Key(label+name+"-operator")
+		r := federation.Region{
+			Name: name, LogKey: f.LogKeys[name].Public(), CosignKey: f.Cosign[name].Public(),
+			Operators: []federation.Key{f.Operators[name].Public()},
+		}
+		for v := range voters {
+			k := Key(fmt.Sprintf("%s%s-%d", label, name, v+1))
+			f.Nodes[name] = append(f.Nodes[name], k)
+			r.Voters = append(r.Voters, federation.Voter{Name: fmt.Sprintf("%s-%d", name, v+1), NodeKey: k.Public()})
+		}
+		slices.SortFunc(r.Operators, federation.Key.Compare)
+		f.Document.Regions = append(f.Document.Regions, r)
+	}
+	for _, c := range change {
+		c(f.Document)
+	}
+	must(f.Document.Check()) // fails if the test asked for an invalid document
+	return f
+}
+
+// Open lets unknown agents register with their first proof.
+func Open(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
+
+// Lenient switches off the breaker, the measured SNR and the quotas, so that agents can make any number of refused claims.
+func Lenient(d *federation.Document) {
+	Unlimited(d)
+	d.Constitution.Thresholds.MeasuredSNRMargin = 1
+	d.Constitution.Breaker.ThrottleBelow, d.Constitution.Breaker.MuteBelow = 0, 0
+}
+
+// TwoOperators gives each region two more operators, with the keys <region>-bob and <region>-eve. Two of the three must sign its changes, or the
+// recovery key <region>-recovery.
+func TwoOperators(d *federation.Document) {
+	for i := range d.Regions {
+		r := &d.Regions[i]
+		r.Operators = append(r.Operators, Key(r.Name+"-bob").Public(), Key(r.Name+"-eve").Public())
+		slices.SortFunc(r.Operators, federation.Key.Compare)
+		r.OperatorsNeeded, r.RecoveryKey = 2, Key(r.Name+"-recovery").Public()
+	}
+}
+
+// Unlimited sets the agents' quotas to their maximum.
+func Unlimited(d *federation.Document) {
+	l := &d.Constitution.Limits
+	l.ProofsPerMinute, l.ProofsPerDay, l.BytesPerMinute, l.BytesPerDay = 1_000_000_000, 1_000_000_000, 1<<50, 1<<50
+}
+
+// Market gives every region a market: a million credits, 1,000 cpu at a credit each, 64 gpu at two.
+func Market(d *federation.Document) {
+	for i := range d.Regions {
+		rules := market.Rules{Supply: 1_000_000 * market.Credit}
+		rules.Capacity[market.CPU], rules.UnitPrice[market.CPU] = 1000, market.Credit
+		rules.Capacity[market.GPU], rules.UnitPrice[market.GPU] = 64, 2*market.Credit
+		d.Regions[i].Market = &rules
+	}
+}
+
+// Rules adds a few rules that do not change with the default ones.
+func Rules(d *federation.Document) {
+	law := Constitution(`version: 3
+labels: {production: "*prod*"}
+rules:
+- {name: home, deny: {does: delete, where: [home, system], whole: true}, message: Name the files of the task.}
+- {name: edits, ask: {does: delete, what: edits}, message: Commit or stash them first.}
+- {name: production, ask: {does: [write, delete], label: production}, message: Try it in staging first.}
+`)
+	d.Constitution.Labels, d.Constitution.Rules = law.Labels, law.Rules
+}
+
+// DefaultRules replaces the constitution with the default one, including its rules.
+func DefaultRules(d *federation.Document) {
+	d.Constitution = Constitution(string(constitution.DefaultText()))
+}
+
+// Sender signs proofs. It has its own clock, and derives nonces and envelope IDs from its key and a counter.
+type Sender struct {
+	Key        *pci.PrivateKey
+	AgentID    string
+	AgentType  string
+	PolicyHash string
+	Document   string // digest of the federation document; Sign puts it in a session.open without a state hash
+	NowMillis  int64
+	count      uint64
+	operatorID string // while AgentID is this, proofs have the operator's id of Key, which a test may replace
+}
+
+// Agent returns the signer of an agent.
+func (f *Federation) Agent(id string, nowMillis int64) *Sender {
+	s := &Sender{Key: Key("agent-" + id), AgentID: id, AgentType: "PAT", NowMillis: nowMillis}
+	s.Follow(f.Document)
+	return s
+}
+
+// Follow makes the sender sign under a federation document and its constitution.
+func (s *Sender) Follow(d *federation.Document) {
+	s.PolicyHash, s.Document = d.Constitution.PolicyHash(), fmt.Sprintf("%x", d.Digest())
+}
+
+// Operator returns the signer of a region's operator.
+func (f *Federation) Operator(region string, nowMillis int64) *Sender {
+	s := f.Agent("operator."+region, nowMillis)
+	s.Key, s.AgentType = f.Operators[region], "SAT"
+	s.operatorID = outcome.OperatorID(s.Key.Public())
+	s.AgentID = s.operatorID
+	return s
+}
+
+// Sign returns a signed proof. The change functions can modify the draft.
+func (s *Sender) Sign(action string, data map[string]any, stateHash string, change ...func(*pci.Draft)) *pci.Envelope {
+	v, err := pci.FromGo(data)
+	must(err)
+	if action == "session.open" && stateHash == "" {
+		stateHash = s.Document
+	}
+	s.count++
+	pub := s.Key.Public()
+	n := sha256.Sum256(binary.BigEndian.AppendUint64(pub[:], s.count))
+	d := pci.Draft{
+		Action: action, Data: v, PolicyHash: s.PolicyHash, StateHash: stateHash, IhsanScore: 0.99, SNRScore: 0.95,
+		Urgency: "REAL_TIME", AgentType: s.AgentType, AgentID: s.AgentID, Timestamp: time.UnixMilli(s.NowMillis).UTC(), Nonce: n,
+		EnvelopeID: fmt.Sprintf("%08x-0000-4000-8000-%012x", n[:4], n[4:10]),
+	}
+	if s.operatorID != "" && s.AgentID == s.operatorID {
+		d.AgentID = outcome.OperatorID(pub)
+	}
+	for _, c := range change {
+		c(&d)
+	}
+	env, err := pci.Sign(d, s.Key)
+	must(err)
+	return env
+}
+
+// Transition returns payload.data of a step that passes FATE with an snr_score of 0.95. A step to computing declares that it
+// runs code of the project. more contains pairs of names and values to add.
+func Transition(session, to string, more ...any) map[string]any {
+	data := map[string]any{
+		"session": session, "to": to, "operation": "advance_session", "operation_type": "control",
+		"intent": "advance session", "input": to, "meta": map[string]any{"description": "takes a session of a test to its next state"},
+	}
+	if to == "computing" {
+		data["effects"] = []any{map[string]any{"does": "run", "what": "code", "where": "project"}}
+	}
+	for i := 0; i+1 < len(more); i += 2 {
+		data[fmt.Sprint(more[i])] = more[i+1]
+	}
+	return data
+}
+
+// Register returns the operator's proof that registers an agent.
+func (s *Sender) Register(region string, agent *Sender) *pci.Envelope {
+	key := federation.Key(agent.Key.Public())
+	return s.Sign("agent.register", map[string]any{
+		"region": region, "agent_id": agent.AgentID, "agent_type": agent.AgentType,
+		"public_key": key.String(), "owner": "owner-of-" + agent.AgentID,
+	}, "")
+}
+
+// Next returns the federation with the next version of its document, which change can modify.
+func (f *Federation) Next(change func(*federation.Document)) *Federation {
+	d := f.Document.Next()
+	change(d)
+	again := *f
+	again.Document = d
+	return &again
+}
+
+// Adopts returns payload.data of the proof with which region a adopts the federation's document.
+func (f *Federation) Adopts() map[string]any {
+	return map[string]any{"region": "a", "version": f.Document.Version, "digest": fmt.Sprintf("%x", f.Document.Digest())}
+}
+
+// Stricter raises the minimum ihsan_score.
+func Stricter(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.96 }
+
+// Later makes the document a later version, with a previous one.
+func Later(version int64) func(*federation.Document) {
+	return func(d *federation.Document) { d.Version, d.Previous = version, [32]byte{1} }
+}

@@ -1,0 +1,39 @@
+package fsmtest
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+// tester is a part of testing.TB. Programs import this package too, so it does not import package testing.
+type tester interface {
+	Helper()
+	TempDir() string
+	Fatal(args ...any)
+}
+
+// Home creates the home of a founding voter in a temporary folder. It repeats the file names of package node/home, whose tests import this one.
+func (f *Federation) Home(t tester, region string, index int) string {
+	t.Helper()
+	dir := t.TempDir()
+	if err := f.WriteHome(dir, region, index); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// WriteHome is [Federation.Home] in a given directory, which it creates if needed.
+func (f *Federation) WriteHome(dir, region string, index int) error {
+	identity := fmt.Appendf(nil, `{"v":1,"name":"%s-%d","region":%q,"role":"voter"}`, region, index+1, region)
+	return errors.Join(
+		os.MkdirAll(dir, 0o700),
+		f.Nodes[region][index].Save(filepath.Join(dir, "node.key")),
+		f.LogKeys[region].Save(filepath.Join(dir, "region-log.key")),
+		f.Cosign[region].Save(filepath.Join(dir, "region-cosign.key")),
+		os.WriteFile(filepath.Join(dir, "node.json"), identity, 0o600),
+		os.WriteFile(filepath.Join(dir, "federation.json"), f.Document.Canonical(), 0o600),
+		os.WriteFile(filepath.Join(dir, "founding"), nil, 0o600),
+	)
+}

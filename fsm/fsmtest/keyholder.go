@@ -1,0 +1,13 @@
+package fsmtest
+
+import (
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/pci"
+)
+
+// Keyholder returns the signer of an operator's key or a recovery key, with the ID that the command line gives it.
+func (f *Federation) Keyholder(key *pci.PrivateKey, nowMillis int64) *Sender {
+	s := f.Agent("operator-"+federation.Key(key.Public()).String()[:16], nowMillis)
+	s.Key, s.AgentType = key, "SAT"
+	return s
+}

@@ -1,0 +1,38 @@
+// Package userhome finds the folder in which bizra keeps the files of a user, normally ~/.bizra.
+package userhome
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+// Env is the environment variable with the path of the hooks' home.
+const Env = "BIZRA_HOME"
+
+// FileSigned is the file in a home with the settings that the approver has signed.
+const FileSigned = "signed.json"
+
+// Dir returns the path of the user's home for hooks: $BIZRA_HOME, otherwise ~/.bizra.
+func Dir() (string, error) {
+	if dir := os.Getenv(Env); dir != "" {
+		return filepath.Abs(dir)
+	}
+	home, err := os.UserHomeDir()
+	if err != nil {
+		return "", fmt.Errorf("find the home folder: %w: set %s", err, Env)
+	}
+	return filepath.Join(home, ".bizra"), nil
+}
+
+// ForHook returns the home for a hook without the option --home. If an agent CLI runs the hook and ~/.bizra has signed settings, it
+// ignores $BIZRA_HOME. Otherwise a variable in the settings of a project could replace them.
+func ForHook(cli string) (string, error) {
+	if user, err := os.UserHomeDir(); err == nil && cli != "" && os.Getenv(Env) != "" {
+		dir := filepath.Join(user, ".bizra")
+		if _, err := os.Stat(filepath.Join(dir, FileSigned)); err == nil {
+			return dir, nil
+		}
+	}
+	return Dir()
+}

@@ -1,0 +1,197 @@
+// Package bootstrap makes the files that a federation, a region or a member starts from: documents, keys and homes.
+//
+// [New] founds a federation, [Extend] adds a region to one, and [Amend] makes any other next version of its document. [Invite] and
+// [NewMember] admit a member. A document is checked before it is written, a key is never overwritten, and a folder that could not be
+// filled is removed again. The package uses no network: package operate proposes a document to a running region.
+package bootstrap
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+// Folders of the keys that [Federation.Write] keeps apart from the homes.
+const (
+	DirOperators = "operators"
+	DirRecovery  = "recovery"
+)
+
+const (
+	dirMode  = 0o700
+	fileMode = 0o600
+)
+
+// bootstrapText is the content of the file founding, for people who find it.
+const bootstrapText = `This home may found its region, once. The node deletes this file before its first vote.
+Do not copy it, keep it or put it back: a voter whose disk was lost is replaced with "bizra voter replace".
+`
+
+// Shape describes the regions to create.
+type Shape struct {
+	Voters          int
+	Operators       int
+	OperatorsNeeded int                 // number of operators that must sign a change
+	Recovery        bool                // add a recovery key
+	Addresses       map[string][]string // by the name of a voter, such as eu-1
+	Market          *market.Rules       // nil for none
+}
+
+// Federation has new regions that are not written to disk yet.
+type Federation struct {
+	Document *federation.Document
+	Keys     map[string]*pci.PrivateKey // of operators and for recovery, by file name
+	homes    []newHome
+}
+
+// New founds a federation.
+func New(name string, law *constitution.Constitution, shape Shape, regions ...string) (*Federation, error) {
+	return shape.addTo(&federation.Document{Version: 1, Name: name, Constitution: *law}, 0, regions)
+}
+
+// Open founds a federation with the built-in constitution that registers unknown agents. Its regions have one operator each.
+func Open(name string, shape Shape, regions ...string) (*Federation, error) {
+	law, err := constitution.Default()
+	if err != nil {
+		return nil, err
+	}
+	law.Limits.OpenRegistration, shape.Operators = true, 1
+	return New(name, law, shape, regions...)
+}
+
+// Extend creates a region, and the next version of a document with that region in it. With replace, the region replaces the one of the same
+// name and begins a new ledger.
+func Extend(was *federation.Document, shape Shape, name string, replace bool) (*Federation, error) {
+	if _, known := was.Region(name); known != replace {
+		return nil, usage.Errorf("the document has the regions %s: choose a new name, or replace one of them with --replace", strings.Join(was.RegionNames(), ", "))
+	}
+	next := was.Next()
+	next.Regions = slices.DeleteFunc(next.Regions, func(r federation.Region) bool { return r.Name == name })
+	f, err := shape.addTo(next, next.Version, []string{name})
+	if err != nil {
+		return nil, err
+	}
+	return f, usage.Mark(was.CheckSuccessor(next))
+}
+
+// addTo creates regions with all their keys, adds them to a document, and checks the result.
+func (s Shape) addTo(doc *federation.Document, generation int64, names []string) (*Federation, error) {
+	f := &Federation{Document: doc, Keys: map[string]*pci.PrivateKey{}}
+	for _, name := range slices.Sorted(slices.Values(names)) {
+		doc.Regions = append(doc.Regions, f.newRegion(s, name, generation))
+	}
+	slices.SortFunc(doc.Regions, func(a, b federation.Region) int { return strings.Compare(a.Name, b.Name) })
+	for voter := range s.Addresses {
+		if nodes := f.Nodes(); len(nodes) > 0 && !slices.Contains(nodes, voter) {
+			return nil, usage.Errorf("--address names node %q: the nodes are %s and so on", voter, nodes[0])
+		}
+	}
+	return f, usage.Mark(doc.Check())
+}
+
+func (f *Federation) newRegion(s Shape, name string, generation int64) federation.Region {
+	addKey := func(dir, name string) federation.Key {
+		key := newKey()
+		f.Keys[filepath.Join(dir, name+".key")] = key
+		return key.Public()
+	}
+	logKey, cosignKey := newKey(), newKey()
+	r := federation.Region{Name: name, LogKey: logKey.Public(), CosignKey: cosignKey.Public(), OperatorsNeeded: int64(s.OperatorsNeeded), Generation: generation, Market: s.Market}
+	for i := range s.Operators {
+		file := name
+		if s.Operators > 1 {
+			file = fmt.Sprintf("%s-%c", name, 'a'+i) // a letter, because nodes have numbers
+		}
+		r.Operators = append(r.Operators, addKey(DirOperators, file))
+	}
+	slices.SortFunc(r.Operators, federation.Key.Compare)
+	if s.Recovery {
+		r.RecoveryKey = addKey(DirRecovery, name)
+	}
+	for i := range s.Voters {
+		voter, key := fmt.Sprintf("%s-%d", name, i+1), newKey()
+		r.Voters = append(r.Voters, federation.Voter{Name: voter, NodeKey: key.Public(), Addresses: s.Addresses[voter]})
+		keys := map[string]*pci.PrivateKey{home.FileNodeKey: key, home.KeyFile(home.FileLogKey, generation): logKey, home.KeyFile(home.FileCosignKey, generation): cosignKey}
+		f.homes = append(f.homes, newHome{home.Identity{Version: 1, Name: voter, Region: name, Role: home.RoleVoter}, keys, home.FileBootstrap, []byte(bootstrapText)})
+	}
+	return r
+}
+
+// newKey returns a new key. Go's source of randomness never fails.
+func newKey() *pci.PrivateKey {
+	key, err := pci.GenerateKey()
+	if err != nil {
+		panic(err)
+	}
+	return key
+}
+
+// Nodes returns the names of the new voters. They are also the names of their homes.
+func (f *Federation) Nodes() (names []string) {
+	for _, h := range f.homes {
+		names = append(names, h.Name)
+	}
+	return names
+}
+
+// Write fills a new or empty folder with the document, the keys, and a home for each new voter.
+func (f *Federation) Write(dir string) error {
+	return fillNewDir(dir, func() error {
+		for _, h := range f.homes {
+			if err := h.write(filepath.Join(dir, h.Name), f.Document); err != nil {
+				return err
+			}
+		}
+		return errors.Join(saveKeys(dir, f.Keys), userfile.WriteDocument(filepath.Join(dir, home.FileDocument), f.Document))
+	})
+}
+
+// WriteFirstHome writes only the home of the first voter. It is for a federation of one node whose operator has a key already.
+func (f *Federation) WriteFirstHome(dir string) error { return f.homes[0].write(dir, f.Document) }
+
+// newHome is the home of a node before it is written.
+type newHome struct {
+	home.Identity
+	keys map[string]*pci.PrivateKey // by file name
+	// permit is the file that lets the node into its region: a voter's file founding, or a member's invitation.
+	permit     string
+	permitText []byte
+}
+
+func (h *newHome) write(dir string, doc *federation.Document) error {
+	identity, err := json.Marshal(h.Identity)
+	err = errors.Join(err, saveKeys(dir, h.keys),
+		durable.Create(filepath.Join(dir, home.FileDocument), append(doc.Canonical(), '\n'), fileMode),
+		durable.Create(filepath.Join(dir, home.FileNode), append(identity, '\n'), fileMode))
+	if err == nil { // an unfinished home must not found or join a region
+		err = durable.Create(filepath.Join(dir, h.permit), h.permitText, fileMode)
+	}
+	if err != nil {
+		return fmt.Errorf("make the home of %s: %w", h.Name, err)
+	}
+	return nil
+}
+
+// saveKeys writes keys to new files below a folder, and creates the folders that are missing.
+func saveKeys(dir string, keys map[string]*pci.PrivateKey) error {
+	for name, key := range keys {
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), dirMode), userfile.SaveKey(key, path)); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,229 @@
+// Package dev runs a whole federation in one process, for `bizra dev`. The nodes are the same as those of `bizra node`, and
+// connect over loopback. They keep their ports from one start to the next. The package also registers an agent with credits for the
+// user, and can run example agents and two child federations.
+package dev
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/anchor"
+	"github.com/bizra/bizra/node/bootstrap"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+// Files that this package adds to the federation's folder.
+const (
+	FileAgentKey  = "agent.key" // key of the user's agent in the first region
+	FileMultiaddr = "multiaddr" // address of the first node
+	filePorts     = "ports.json"
+	dirMember     = "example-member" // home of the member that joins with the example agents
+)
+
+const (
+	userOwner    = "you"
+	firstCredits = 1000 * market.Credit // of each owner
+	retriesMax   = 30                   // of a request; enough for several elections
+)
+
+// marketRules returns the rules of each region's market.
+func marketRules() *market.Rules {
+	r := &market.Rules{Supply: 1_000_000 * market.Credit}
+	r.Capacity[market.CPU], r.UnitPrice[market.CPU] = 1000, market.Credit/10
+	r.Capacity[market.GPU], r.UnitPrice[market.GPU] = 64, 2*market.Credit
+	return r
+}
+
+const (
+	federationName = "dev"
+	regionNames    = "abcdefghijklmnopqrstuvwxyz"
+	// RegionsMax limits the regions of [Open].
+	RegionsMax = len(regionNames)
+)
+
+// Open returns the document of the federation in a folder. If there is none, it creates one with these numbers of regions and voters.
+func Open(dir string, regions, voters int) (*federation.Document, error) {
+	return open(dir, federationName, regions, voters)
+}
+
+func open(dir, name string, regions, voters int) (*federation.Document, error) {
+	path := filepath.Join(dir, home.FileDocument)
+	if _, err := os.Stat(path); err != nil {
+		f, err := bootstrap.Open(name, bootstrap.Shape{Voters: voters, Market: marketRules()}, strings.Split(regionNames, "")[:regions]...)
+		if err != nil {
+			return nil, err
+		}
+		if err := f.Write(dir); err != nil {
+			return nil, err
+		}
+	}
+	doc, err := userfile.ReadDocument(path)
+	if err == nil && (doc.Name != name || doc.Regions[0].Market == nil) {
+		return nil, fmt.Errorf("`bizra dev` did not create the federation in %s, and would open it to everybody: run its nodes with `bizra node`, or name a new folder with --dir", dir)
+	}
+	return doc, err
+}
+
+// Config configures a [Federation].
+type Config struct {
+	Dir      string // has the homes of the voters and the keys of the operators, as `bizra federation new` writes them
+	Document *federation.Document
+	// HTTP is HOST:PORT of the first node. The others take the next ports; with port 0, all take any free one. If it is "", the
+	// nodes listen where they did before, or else on the first free ports from 8420 on.
+	HTTP    string
+	Tree    bool   // also run two children of the first region
+	Version string // of the program
+	Log     *slog.Logger
+}
+
+// Federation is a running federation.
+type Federation struct {
+	Config
+	Nodes    []*node.Node // in the order of the document
+	Children []*Federation
+
+	clients map[string]*client.Client // by region
+}
+
+// Start starts all nodes. It returns when they are ready and the user's agent is registered.
+func Start(ctx context.Context, cfg Config) (*Federation, error) {
+	if used, _ := home.InUse(filepath.Join(cfg.Dir, cfg.Document.Regions[0].Voters[0].Name)); used {
+		return nil, fmt.Errorf("`bizra dev` already runs with the folder %s: use that one, or stop it, or name another folder with --dir", cfg.Dir)
+	}
+	plan, err := readPorts(filepath.Join(cfg.Dir, filePorts), cfg.HTTP)
+	if err != nil {
+		return nil, err
+	}
+	return start(ctx, cfg, plan, nil)
+}
+
+// start starts a federation and its children. parent has the URLs of the parent's region, if there is one.
+func start(ctx context.Context, cfg Config, plan *portPlan, parent []string) (*Federation, error) {
+	f := &Federation{Config: cfg, clients: map[string]*client.Client{}}
+	err := f.startNodes(ctx, plan, parent)
+	if err == nil {
+		err = node.AwaitReady(ctx, f.Nodes...)
+	}
+	if err == nil {
+		_, err = f.register(ctx, cfg.Document.Regions[0].Name, "", userOwner, FileAgentKey)
+	}
+	if err == nil && cfg.Tree {
+		err = f.startChildren(ctx, plan)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// startNodes starts the voters. All join through the first one.
+func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []string) error {
+	for _, r := range f.Document.Regions {
+		var urls []string
+		operator, err := f.operatorKey(r.Name)
+		if err != nil {
+			return err
+		}
+		for _, v := range r.Voters {
+			own := filepath.Join(f.Dir, v.Name)
+			cfg := node.Config{Home: own, Version: f.Version, Activity: filepath.Join(own, home.FileActivity), Log: f.Log, OpenMembership: operator}
+			cfg.Parent = anchor.Parent{URLs: parent, Interval: anchorInterval}
+			cfg.API.OpenEntries = true // these nodes are only for trying things out
+			if len(f.Nodes) > 0 {
+				cfg.Join = f.Nodes[0].Addresses()
+			}
+			n, err := plan.start(ctx, f.NameOf(v.Name), cfg)
+			if err != nil {
+				return err
+			}
+			f.Nodes, urls = append(f.Nodes, n), append(urls, n.HTTPAddress())
+		}
+		if f.clients[r.Name], err = client.New(client.Config{URLs: urls, RetriesMax: retriesMax}); err != nil {
+			return err
+		}
+	}
+	return errors.Join(plan.save(), durable.Replace(filepath.Join(f.Dir, FileMultiaddr), []byte(f.Nodes[0].Addresses()[0]+"\n")))
+}
+
+// Close stops all nodes, also those of the children.
+func (f *Federation) Close() (err error) {
+	for _, child := range f.Children {
+		err = errors.Join(err, child.Close())
+	}
+	for _, c := range f.clients {
+		if c != nil {
+			c.Close()
+		}
+	}
+	for _, n := range f.Nodes {
+		err = errors.Join(err, n.Close())
+	}
+	return err
+}
+
+// FreeSession returns the id of a session that the first region does not have yet.
+func (f *Federation) FreeSession(ctx context.Context) (string, error) {
+	for n := 1; ; n++ {
+		id := fmt.Sprint("try-", n)
+		if _, err := f.clients[f.Document.Regions[0].Name].Session(ctx, id); errors.Is(err, client.ErrNotFound) {
+			return id, nil
+		} else if err != nil {
+			return "", err
+		}
+	}
+}
+
+// register returns the agent whose key is in a file of the federation's folder. At the first call, it creates the key, and the region's
+// operator registers the agent and grants credits to its owner. An empty id means the key's default id.
+func (f *Federation) register(ctx context.Context, region, id, owner, file string) (client.Sender, error) {
+	key, err := openKey(filepath.Join(f.Dir, file))
+	if err != nil {
+		return client.Sender{}, err
+	}
+	c, agent := f.clients[region], client.Sender{Key: key, AgentID: id}
+	if _, err := c.Agent(ctx, agent.ID()); !errors.Is(err, client.ErrNotFound) {
+		return agent, err
+	}
+	operator, err := f.operatorKey(region)
+	if err == nil { // pay first, so that no registered agent lacks credits after a crash
+		_, err = operate.Pay(owner, firstCredits).Submit(ctx, c, client.Operator(operator))
+	}
+	if err == nil {
+		_, err = operate.RegisterAgent(operate.Agent{ID: agent.ID(), Type: pci.AgentPAT, Owner: owner, Key: key.Public()}).Submit(ctx, c, client.Operator(operator))
+	}
+	if err != nil {
+		return agent, fmt.Errorf("register agent %s in region %s: %w", agent.ID(), region, err)
+	}
+	return agent, nil
+}
+
+func (f *Federation) operatorKey(region string) (pci.Signer, error) {
+	return keyfile.Open(filepath.Join(f.Dir, bootstrap.DirOperators, region+".key"), nil)
+}
+
+// openKey reads a key file, or creates it.
+func openKey(path string) (pci.Signer, error) {
+	if key, err := keyfile.Open(path, nil); !errors.Is(err, fs.ErrNotExist) {
+		return key, err
+	}
+	key, err := pci.GenerateKey()
+	if err == nil {
+		err = key.Save(path)
+	}
+	return key, err
+}

@@ -1,0 +1,241 @@
+package dev
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/enroll"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+)
+
+// TrafficDuration is how long the example agents should work. A ledger never shrinks, so they must not work for ever.
+const TrafficDuration = time.Hour
+
+// firstSessionHaste divides the pauses of the first sessions, so that the pages fill at once.
+const firstSessionHaste = 20
+
+// tokenMicrodollars is the price of a token of the example models.
+const tokenMicrodollars = 5
+
+// RunTraffic calls [RunExamples] for the federation and its children, and lets a member join after one pause.
+// It returns early only if an agent or the member cannot work.
+func (f *Federation) RunTraffic(ctx context.Context, pause time.Duration) error {
+	all, working := errgroup.WithContext(ctx)
+	all.Go(func() error { return RunExamples(working, f.Dir, f.clients, pause) })
+	for _, child := range f.Children {
+		all.Go(func() error { return RunExamples(working, child.Dir, child.clients, pause) })
+	}
+	if (node.Config{HTTP: f.HTTP}).OnLoopback() { // otherwise membership is closed
+		all.Go(func() error { return f.runMember(working, pause) })
+	}
+	if err := all.Wait(); ctx.Err() == nil {
+		return err
+	}
+	return nil
+}
+
+// RunExamples runs example agents until the context ends or one of them cannot work: all in the first region by name, and one in each other.
+// dir is the federation's folder. An agent pauses for about the given time after each step.
+func RunExamples(ctx context.Context, dir string, regions map[string]*client.Client, pause time.Duration) error {
+	f := &Federation{Config: Config{Dir: dir}, clients: regions}
+	agents, ctx := errgroup.WithContext(ctx)
+	for i, region := range slices.Sorted(maps.Keys(regions)) {
+		for j, e := range examples() {
+			if i == 0 || j == (i-1)%len(examples()) {
+				agents.Go(func() error { return f.runExample(ctx, region, e, pause) })
+			}
+		}
+	}
+	return agents.Wait()
+}
+
+// runMember joins the first region after a delay, as `bizra node --join` does, and runs the member until the context ends.
+func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
+	cfg := node.Config{Home: filepath.Join(f.Dir, dirMember), Listen: []string{"/ip4/" + loopback + "/tcp/0"}, Join: f.Nodes[0].Addresses(), Version: f.Version, Log: f.Log}
+	if err := periodic.Sleep(ctx, delay); err != nil {
+		return err
+	}
+	if err := enroll.Run(ctx, cfg.Home, enroll.Config{Addresses: cfg.Join, NewHost: p2p.NewHost, Log: cfg.Log}); err != nil {
+		return fmt.Errorf("join a member: %w", err)
+	}
+	n, err := node.Start(ctx, cfg)
+	if err != nil {
+		return fmt.Errorf("start a member: %w", err)
+	}
+	<-ctx.Done()
+	return n.Close()
+}
+
+func (f *Federation) runExample(ctx context.Context, region string, e example, pause time.Duration) error {
+	id := "example-" + e.id
+	agent, err := f.register(ctx, region, id, e.owner, fmt.Sprintf("%s-%s.key", id, region))
+	for each := pause / firstSessionHaste; err == nil; each = pause {
+		err = e.runSession(ctx, f.clients[region], agent, func(step, error) error { return periodic.Sleep(ctx, periodic.Vary(each)) })
+		if isRefusal(err) { // for example, the breaker has throttled it
+			err = periodic.Sleep(ctx, pause)
+		}
+	}
+	return fmt.Errorf("agent %s of region %s: %w", id, region, err)
+}
+
+func isRefusal(err error) bool {
+	_, refused := errors.AsType[*pci.Reject](err)
+	return refused
+}
+
+// worker is an example agent in one session. A [client.Recorder] would do, if sessions had no branches.
+type worker struct {
+	example
+	client  *client.Client
+	agent   client.Sender
+	session string
+	known   client.Context
+	tips    map[string]client.Tip // by branch
+	good    string                // head of the main line's last success
+}
+
+// runSession calls after with each step and its refusal, which may be nil.
+func (e example) runSession(ctx context.Context, c *client.Client, agent client.Sender, after func(step, error) error) (err error) {
+	w := &worker{example: e, client: c, agent: agent, session: e.id + "-" + strings.ToLower(rand.Text()[:8]), tips: map[string]client.Tip{}}
+	if w.known, err = c.Context(ctx); err == nil {
+		err = w.send(ctx, "", "open", map[string]any{})
+	}
+	for i := 0; i < len(e.steps) && err == nil; i++ {
+		if err = w.take(ctx, e.steps[i]); err == nil || isRefusal(err) {
+			err = after(e.steps[i], err)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return w.move(ctx, step{Action: client.Action{Operation: "close_session", Type: "session", Input: "", Description: "Ends the session."}}, session.Terminated)
+}
+
+func (w *worker) take(ctx context.Context, s step) error {
+	switch {
+	case s.price > 0:
+		return w.trade(ctx, s)
+	case s.merge != "":
+		return w.send(ctx, "", "merge", map[string]any{"heads": []any{w.tips[""].Head, w.tips[s.merge].Head}})
+	case s.rollback != "":
+		return w.send(ctx, "", "rollback", map[string]any{"ancestor": w.good, "reason": s.rollback})
+	case w.tips[s.branch].Head == "":
+		w.tips[s.branch] = w.tips[""]
+		if err := w.send(ctx, s.branch, "branch", map[string]any{"name": s.branch}); err != nil {
+			return err
+		}
+	}
+	if err := w.move(ctx, s, session.Computing); err != nil {
+		return err
+	}
+	took := periodic.Vary(s.took)
+	meta := map[string]any{"description": "Records what came of the action."}
+	if s.model != "" { // as a gateway records an answer
+		meta["inference"] = map[string]any{
+			"api": "chat", "model": s.model, "backend": "example", "tier": "pool", "took_ms": took.Milliseconds(),
+			"input_tokens": s.Tokens * 3 / 4, "cached_tokens": 0, "output_tokens": s.Tokens / 4, "cost": s.Tokens * tokenMicrodollars,
+		}
+	}
+	result := map[string]any{
+		"to": "validated", "observation": 1, "operation": "record_result", "intent": "record_result", "operation_type": "session",
+		"input": map[string]any{"took_ms": took.Milliseconds()}, "meta": meta,
+	}
+	if s.fails != "" {
+		result["to"], result["observation"], result["reason"] = "failed", 0, s.fails
+	}
+	if err := periodic.Sleep(ctx, took); err != nil {
+		return err
+	}
+	err := w.send(ctx, s.branch, "transition", result)
+	if s.fails == "" && s.branch == "" {
+		w.good = w.tips[""].Head
+	}
+	return err
+}
+
+// move leads a step's branch to a state.
+func (w *worker) move(ctx context.Context, s step, to session.State) error {
+	var via []session.State
+	at, _ := session.ParseState(w.tips[s.branch].State)
+	for at, ok := at.Toward(to); ok && at != to && !s.skips; at, ok = at.Toward(to) {
+		via = append(via, at)
+	}
+	p, err := s.Transition(w.session, to, via...)
+	if err != nil {
+		return err
+	}
+	return w.submit(ctx, s, p)
+}
+
+// send submits an action of the session.
+func (w *worker) send(ctx context.Context, branch, action string, data map[string]any) error {
+	data["session"] = w.session
+	value, err := pci.FromGo(data)
+	if err != nil {
+		return err
+	}
+	return w.submit(ctx, step{branch: branch, as: client.Sender{Texts: client.TextsPlain}}, &client.Payload{Action: "session." + action, Data: value})
+}
+
+// submit signs a payload on the tip of a step's branch. If the region accepts it, it becomes that tip.
+func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
+	s.as.Key, s.as.AgentID, w.known.StateHash = w.agent.Key, w.agent.AgentID, w.tips[s.branch].Head
+	proof, err := client.Complete(p, s.as, w.known)
+	if err != nil {
+		return err
+	}
+	signed := proof.Submission()
+	if s.forged {
+		signed = bytes.Replace(signed, []byte(s.Operation), []byte("forged"), 1)
+	}
+	r, err := w.client.Submit(ctx, signed)
+	if err != nil {
+		return err
+	}
+	if r.Accepted() {
+		w.tips[s.branch] = client.Tip{Head: r.Digest, State: r.State}
+	}
+	return r.Err()
+}
+
+// trade buys another owner's newest licence, or declares a price. An owner aims to hold two or three licences.
+func (w *worker) trade(ctx context.Context, s step) error {
+	h, err := w.client.Holder(ctx, cmp.Or(s.buyFrom, w.owner))
+	if errors.Is(err, client.ErrNotFound) { // that owner has no agent in this region
+		return nil
+	} else if err != nil {
+		return err
+	}
+	price := (s.price + time.Now().Unix()%5) * market.Credit
+	trade := operate.Issue(w.resource, licenceUnits, price)
+	switch held := len(h.Licences); {
+	case held < 2 && s.buyFrom != "":
+		return nil
+	case s.buyFrom != "":
+		trade = operate.Buy(slices.Max(h.Licences), 50*market.Credit, price)
+	case held > 3:
+		trade = operate.Release(slices.Max(h.Licences))
+	case held > 1:
+		trade = operate.Reassess(slices.Min(h.Licences), price)
+	}
+	_, err = trade.Submit(ctx, w.client, w.agent)
+	return err
+}

@@ -1,0 +1,81 @@
+// Package nodetest runs a real node inside a test, with Raft, store, ledger and HTTP API. Use it to test programs that use package client.
+//
+// The node is a whole federation of one region, so it makes real certificates and bundles. Any key may register as an agent.
+// Import the package only in tests, because it depends on the whole node.
+package nodetest
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/pci"
+)
+
+// Node is a running node.
+type Node struct {
+	URL      string               // address of its HTTP API
+	Document *federation.Document // of its federation
+	Operator *pci.PrivateKey      // key of the region's operator
+
+	fed *fsmtest.Federation
+
+	dir  string
+	http string
+	node *node.Node
+}
+
+// Start starts a node and waits until it is ready. It uses the default constitution with open registration.
+// The change functions may edit the federation document first.
+func Start(ctx context.Context, change ...func(*federation.Document)) (*Node, error) {
+	dir, err := os.MkdirTemp("", "nodetest")
+	if err != nil {
+		return nil, err
+	}
+	fed := fsmtest.New(1, 1, append([]func(*federation.Document){fsmtest.DefaultRules, fsmtest.Open}, change...)...)
+	n := &Node{dir: dir, http: "127.0.0.1:0", fed: fed, Document: fed.Document, Operator: fed.Operators["a"]}
+	if err := n.fed.WriteHome(n.Home(), "a", 0); err != nil {
+		return nil, errors.Join(err, os.RemoveAll(dir))
+	}
+	if err := n.Up(ctx); err != nil {
+		return nil, errors.Join(err, n.Stop())
+	}
+	return n, nil
+}
+
+// Home returns the folder with the node's files.
+func (n *Node) Home() string { return filepath.Join(n.dir, "home") }
+
+// Up starts the node again after Down, at the same address.
+func (n *Node) Up(ctx context.Context) error {
+	cfg := node.Config{Home: n.Home(), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, HTTP: n.http, Version: "test"}
+	cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
+	cfg.Raft.HeartbeatTimeout, cfg.Raft.ElectionTimeout, cfg.Raft.LeaseTimeout = 100*time.Millisecond, 100*time.Millisecond, 50*time.Millisecond
+	cfg.API.OpenEntries = true
+	started, err := node.Start(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	n.node, n.URL = started, started.HTTPAddress()
+	n.http = n.URL[len("http://"):]
+	return node.AwaitReady(ctx, started)
+}
+
+// Down stops the node and keeps its files.
+func (n *Node) Down() error {
+	if n.node == nil {
+		return nil
+	}
+	err := n.node.Close()
+	n.node = nil
+	return err
+}
+
+// Stop stops the node and deletes its files.
+func (n *Node) Stop() error { return errors.Join(n.Down(), os.RemoveAll(n.dir)) }

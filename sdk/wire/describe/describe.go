@@ -1,0 +1,58 @@
+// Package describe translates the terms in the record into plain English. The pages and `bizra log` use the same words.
+//
+// It does not escape text for HTML or a terminal. The caller must do that.
+package describe
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Decision returns the words for one of [wire.CallDecisions].
+func Decision(d string) string {
+	switch d {
+	case wire.CallObserved:
+		return "would stop"
+	case wire.CallUnjudged:
+		return "not judged"
+	}
+	return d
+}
+
+// DecisionOf returns the words for the decision about a call.
+func DecisionOf(c *wire.Call) string {
+	if c.Decision == wire.CallAsked && c.Approver != "" {
+		return "asked, approved"
+	}
+	if c.Decision == wire.CallAllowed && slices.Contains(c.Effects, effect.UnknownTool()) {
+		return "not judged"
+	}
+	return Decision(c.Decision)
+}
+
+// Effect describes an effect without its labels: "deletes all data".
+func Effect(e effect.Effect) string {
+	e.Labels = ""
+	return Does(e)
+}
+
+// Does describes an effect with its labels: "deletes all data in production".
+func Does(e effect.Effect) string {
+	verb, rest, _ := strings.Cut(e.String(), " ")
+	return verb + "s " + rest
+}
+
+// Would describes an effect that did not happen: "Would delete all data in production for good".
+func Would(e effect.Effect) string { return "Would " + To(e) }
+
+// To describes an effect for use after words such as "wanted to".
+func To(e effect.Effect) string {
+	text := e.String()
+	if e.Lost && e.Does == "delete" {
+		text += " for good"
+	}
+	return text
+}

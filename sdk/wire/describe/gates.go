@@ -1,0 +1,138 @@
+package describe
+
+import (
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/fate"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Part is a piece of a [Finding]: a value that the agent claims, one that the region measured, or other words.
+type Part struct {
+	Text              string
+	Claimed, Measured bool
+}
+
+// Finding says what a gate found in a proof.
+type Finding []Part
+
+func (f Finding) String() string {
+	var b strings.Builder
+	for _, p := range f {
+		b.WriteString(p.Text)
+	}
+	return b.String()
+}
+
+func claimed(value any) Part  { return Part{Text: fmt.Sprint(value), Claimed: true} }
+func measured(value any) Part { return Part{Text: fmt.Sprint(value), Measured: true} }
+
+// finding puts the values in place of the underscores in a text.
+func finding(text string, values ...Part) (f Finding) {
+	for _, v := range values {
+		before, after, _ := strings.Cut(text, "_")
+		f, text = append(f, Part{Text: before}, v), after
+	}
+	return append(f, Part{Text: text})
+}
+
+// Found says what a gate found in the proof of an entry, if no earlier gate refused it. It returns nil if the gate did not judge the proof.
+func Found(e *wire.Entry, gate wire.Gate) Finding {
+	r := e.Receipt
+	scored := r.Fate != nil // only transitions are
+	switch {
+	case gate == wire.GateProof:
+		return finding("valid Ed25519 signature, on time, no replay")
+	case gate == wire.GateClaims:
+		return finding("Ihsan _, SNR _", claimed(Score(e.Claims.Ihsan)), claimed(Score(e.Claims.SNR)))
+	case gate == wire.GateRules && (scored && e.To == "computing" || e.Action == "memory.store"):
+		return allowed(e)
+	case gate == wire.GateNTU && r.NTU != nil:
+		short := func(v float64) Part { return measured(fmt.Sprintf("%.2f", v)) }
+		return finding("belief _, entropy _, potential _", short(r.NTU.Belief), short(r.NTU.Entropy), short(r.NTU.Potential))
+	case gate == wire.GateFATE && scored:
+		text, s := "F _ × A _ × T _ × E _ = _ (at least _)", r.Fate.Scores
+		if !IsProduct(r.Fate) {
+			text = "F _, A _, T _, E _: geometric mean _ (at least _)"
+		}
+		return finding(text, measured(Score(s.Fidelity)), measured(Score(s.Accountability)), measured(Score(s.Transparency)), claimed(Score(s.Ethics)),
+			measured(Score(r.Fate.Composite)), Part{Text: Score(r.Fate.Threshold)})
+	case gate == wire.GateStep && r.State != "":
+		return finding("the session is in state _", measured(r.State))
+	case gate == wire.GateStep, gate == wire.GateMarket, gate == wire.GateGini, gate == wire.GateAction:
+		return finding("allowed")
+	case gate == wire.GateBudget && r.Budget != nil:
+		left := r.Budget.Left
+		return finding("tier _: _ tokens and _ s left", measured(r.Budget.Tier), measured(left.Tokens), measured(fmt.Sprintf("%.1f", float64(left.TimeMillis)/1000)))
+	case gate == wire.GateBudget && scored:
+		return finding("not exceeded")
+	case gate == wire.GateLicence && scored && e.Claims.Units > 0:
+		return finding("the owner holds _", claimed(fmt.Sprint(e.Claims.Units, " ", e.Claims.Resource)))
+	case gate == wire.GateLicence && scored:
+		return finding("none needed")
+	}
+	return nil
+}
+
+// allowed says what the rules allowed a step to do.
+func allowed(e *wire.Entry) Finding {
+	const asClaimed = ", as the agent claims" // the region cannot see what a step really does
+
+	switch ruling := e.Receipt.Ruling; {
+	case ruling != nil && ruling.Rule != "":
+		return finding("may _"+asClaimed+": a person approved it, as rule _ requires",
+			claimed(ruling.Effect), Part{Text: ruling.Rule})
+	case e.Sent == nil, e.Action == "memory.store":
+		return finding("no rule is against it")
+	case len(e.Sent.Effects) == 0:
+		return finding("_"+asClaimed, claimed("no effects"))
+	}
+	var effects []Part
+	for _, effect := range e.Sent.Effects {
+		effects = append(effects, claimed(effect))
+	}
+	return finding("may _"+strings.Repeat("; may _", len(effects)-1)+asClaimed, effects...)
+}
+
+const scoreTolerance = 1e-9 // as in FATE's comparison
+
+// IsProduct reports whether the composite is the product of the four scores. Otherwise it is their geometric mean.
+func IsProduct(v *fate.ScoreDecision) bool {
+	s := v.Scores
+	return math.Abs(s.Fidelity*s.Accountability*s.Transparency*s.Ethics-v.Composite) <= scoreTolerance
+}
+
+// Score formats a score with two to four decimals. It rounds down, so that a score never seems to reach a limit that it missed.
+func Score(v float64) string {
+	text := fmt.Sprintf("%.4f", math.Floor((v+scoreTolerance)*1e4)/1e4)
+	return strings.TrimSuffix(strings.TrimSuffix(text, "0"), "0")
+}
+
+// Advice returns the message of a refusal for a place that shows FATE's scores already.
+func Advice(r *wire.Receipt) string {
+	if _, rest, found := strings.Cut(r.Message, ". "); found && wire.GateOf(r) == wire.GateFATE {
+		return rest
+	}
+	return r.Message
+}
+
+// Reason shortens the message of a refusal for a row of a table.
+func Reason(gate wire.Gate, message string) string {
+	if _, advice, found := strings.Cut(message, "To make it pass: "); found {
+		message = "to pass, " + advice
+	}
+	first, _, _ := strings.Cut(message, ". ")
+	return gate.Title() + ": " + strings.TrimSuffix(first, ".")
+}
+
+// SessionSNR explains the session SNR of a trace. It returns "" if there is none.
+func SessionSNR(t *wire.Trace) string {
+	if t.SNR == nil {
+		return ""
+	}
+	return fmt.Sprintf("Session SNR %.2f: %d of %s failed, repeated or reverted. This is not the agent's measured SNR, and limits nothing.",
+		*t.SNR, t.Total.Noise, format.Count(t.Total.Calls, "call", "calls"))
+}

@@ -1,0 +1,406 @@
+package dialect
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	answerBytesMax    = 64 << 20
+	keepAliveInterval = 5 * time.Second
+	keepAlive         = ": bizra holds tool calls\n\n"
+	eventStream       = "text/event-stream"
+)
+
+// ToolCall is a call that the model asks the agent to run.
+type ToolCall struct {
+	ID, Name  string
+	Arguments []byte // JSON, unless the model made a mistake
+}
+
+// Judge returns, for each call, why it may not run, or "" if it may. It gets only calls whose arguments are JSON.
+type Judge func(calls []ToolCall) (denials []string)
+
+// Usage counts the tokens of an answer.
+type Usage struct {
+	Input  int64 // without Cached
+	Cached int64 // input that was read from the backend's cache
+	Output int64
+}
+
+// Answer is what [Relay] saw of an answer.
+type Answer struct {
+	Usage
+	Estimated  bool      // the backend did not report the usage, or not all of it
+	Started    bool      // the client has received something, so no other backend may answer
+	Complete   bool      // the backend sent the answer to its end
+	Truncated  bool      // the model stopped at a limit of tokens
+	PromptCut  bool      // the backend counted fewer tokens than the prompt has words, so it has dropped a part
+	FirstToken time.Time // zero if none came
+	Body       []byte    // as the backend sent it
+	Failure    []byte    // the backend's error as JSON, if it sent one in place of the answer or in the stream
+
+	Calls        []ToolCall
+	InvalidCalls int // calls whose arguments are not JSON
+}
+
+// Relay passes a backend's answer with status 200 to the client, with its headers. The caller removes the headers that must not pass,
+// closes the body, and deals with any other status. With a nil judge, tool calls pass like text.
+//
+// The Answer is valid even with an error. If it has not Started, w is untouched, and another backend may answer. Otherwise the client has
+// received an error event. The error never has text from the backend.
+func Relay(w http.ResponseWriter, from *http.Response, r *Request, judge Judge) (Answer, error) {
+	kind, _, _ := strings.Cut(from.Header.Get("Content-Type"), ";")
+	x := &relay{
+		w: w, from: from, judge: judge, stopKeepAlive: func() {},
+		reader: reader{request: r, stream: kind == eventStream, passes: judge == nil, byKey: map[string]*call{}},
+	}
+	read := x.readWhole
+	if x.stream {
+		read = x.readStream
+	}
+	err := read()
+	if x.Complete = err == nil; x.Complete {
+		x.decide()
+	}
+	x.stopKeepAlive()
+	switch {
+	case x.withheld:
+	case err == nil:
+		err = x.release()
+	case x.Started && x.Failure != nil: // agents recognise their backend's errors
+		_ = x.release() // the client may be gone
+	case x.Started:
+		x.held = [][]byte{errorEvent(r.API, "bizra: "+err.Error())}
+		_ = x.release() // the client may be gone
+	}
+	x.flush()
+	x.estimate()
+	return x.Answer, err
+}
+
+type relay struct {
+	reader
+	w             http.ResponseWriter
+	from          *http.Response
+	judge         Judge
+	unflushed     bool
+	withheld      bool // see [Request.HideDenials]
+	stopKeepAlive func()
+}
+
+// Read reads from the backend. The client first gets all that was written, so events that came together leave together.
+func (x *relay) Read(p []byte) (int, error) {
+	x.flush()
+	n, err := x.from.Body.Read(p)
+	if x.Body = append(x.Body, p[:n]...); len(x.Body) > answerBytesMax {
+		return 0, fmt.Errorf("the answer has more than %d MiB", answerBytesMax>>20)
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
+		return n, brokenError{err}
+	}
+	return n, err
+}
+
+// brokenError hides the text of a transport's error, which may have a URL with a key.
+type brokenError struct{ cause error }
+
+func (brokenError) Error() string   { return "the backend's answer broke off" }
+func (e brokenError) Unwrap() error { return e.cause }
+
+func (x *relay) flush() {
+	if x.unflushed {
+		x.unflushed = false
+		_ = http.NewResponseController(x.w).Flush() // the next write fails too
+	}
+}
+
+func (x *relay) readWhole() error {
+	if _, err := io.Copy(io.Discard, x); err != nil {
+		return err
+	}
+	if !json.Valid(x.Body) { // a client that expects a stream could find events in it
+		return errors.New("the backend's answer is neither JSON nor a stream of events")
+	}
+	x.held, x.FirstToken = [][]byte{x.Body}, time.Now()
+	return x.read("", x.Body)
+}
+
+func (x *relay) readStream() error {
+	in := bufio.NewReader(x)
+	for {
+		event, end := nextEvent(in)
+		if end != nil && !errors.Is(end, io.EOF) {
+			if x.ended { // a client may hang up as soon as it has the last event
+				return nil
+			}
+			return end
+		}
+		holding := x.holds()
+		if x.held = append(x.held, event); len(x.held) > piecesMax {
+			return fmt.Errorf("the backend sent more than %d events that bizra must hold", piecesMax)
+		}
+		if end != nil { // clients drop an event that no empty line follows
+			x.closeCalls()
+		}
+		if err := x.readEvent(event); err != nil {
+			return err
+		}
+		if x.FirstToken.IsZero() && (x.textBytes > 0 || len(x.calls) > 0) {
+			x.FirstToken = time.Now()
+		}
+		var err error
+		switch {
+		case x.holds() && !holding:
+			err = x.beginToHold()
+		case !x.holds() && !x.FirstToken.IsZero():
+			err = x.release()
+		}
+		switch {
+		case err != nil:
+			return err
+		case end != nil && !x.ended && x.finished < x.request.Choices:
+			return brokenError{io.ErrUnexpectedEOF}
+		case errors.Is(end, io.EOF):
+			return nil
+		}
+	}
+}
+
+// nextEvent returns the lines up to an empty one, with their ends.
+func nextEvent(in *bufio.Reader) (event []byte, err error) {
+	for {
+		line, err := in.ReadBytes('\n')
+		if event = append(event, line...); err != nil || len(bytes.TrimRight(line, "\r\n")) == 0 {
+			return event, err
+		}
+	}
+}
+
+// readEvent refuses forms that clients read differently and no backend needs: a carriage return alone, several lines of data, or a
+// comment with a character that some clients take for the end of a line.
+func (x *relay) readEvent(event []byte) error {
+	var name, data []byte
+	for rest := event; len(rest) > 0; {
+		var line []byte
+		line, rest, _ = bytes.Cut(rest, []byte("\n"))
+		line = bytes.TrimSuffix(line, []byte("\r"))
+		field, content, _ := bytes.Cut(line, []byte(":"))
+		switch field := string(field); {
+		case bytes.IndexByte(line, '\r') >= 0, field == "data" && data != nil, field != "data" && bytes.ContainsAny(line, "\v\f\x1c\x1d\x1e\u0085\u2028\u2029"),
+			!slices.Contains([]string{"", "data", "event", "id", "retry"}, field):
+			return errors.New("the backend's stream has a line that bizra cannot read")
+		case field == "data":
+			data = bytes.Trim(content, " \t")
+		case field == "event":
+			name = bytes.TrimPrefix(content, []byte(" "))
+		}
+	}
+	if string(data) == "[DONE]" {
+		x.ended = x.ended || x.request.API == Chat
+		x.closeCalls()
+	} else if data != nil {
+		return x.read(string(name), data)
+	}
+	return nil
+}
+
+func (x *relay) holds() bool { return !x.passes && len(x.calls) > 0 }
+
+// beginToHold sends the events before the first call. Until stopKeepAlive returns, only its goroutine writes to the client.
+func (x *relay) beginToHold() error {
+	last := len(x.held) - 1
+	err := x.write(x.held[:last])
+	x.flush()
+	clear(x.held[:last]) // edits refer to events by their position
+	stop, stopped := make(chan struct{}), make(chan struct{})
+	x.stopKeepAlive = func() { close(stop); <-stopped }
+	go func() {
+		defer close(stopped)
+		for {
+			select {
+			case <-stop:
+				return
+			case <-time.After(keepAliveInterval):
+				_, _ = io.WriteString(x.w, keepAlive) // if the client is gone, the request's context ends
+				_ = http.NewResponseController(x.w).Flush()
+			}
+		}
+	}()
+	return err
+}
+
+func (x *relay) release() error {
+	events := x.held
+	x.held = x.held[:0]
+	return x.write(events)
+}
+
+func (x *relay) write(events [][]byte) error {
+	if !x.Started {
+		x.Started = true
+		x.writeHeader()
+	}
+	x.unflushed = x.stream
+	for _, event := range events {
+		if _, err := x.w.Write(event); err != nil {
+			return fmt.Errorf("send the answer: %w", err)
+		}
+	}
+	return nil
+}
+
+func (x *relay) writeHeader() {
+	h := x.w.Header()
+	for name, values := range x.from.Header {
+		if h[name] == nil && name != "Content-Length" {
+			h[name] = values
+		}
+	}
+	if h.Set("Content-Type", "application/json"); x.stream {
+		h.Set("Content-Type", eventStream)
+		h.Set("Cache-Control", "no-cache")
+		h.Set("X-Accel-Buffering", "no")
+	}
+}
+
+// decide judges the calls, and replaces the denied ones in the held events.
+func (x *relay) decide() {
+	var valid []*call
+	var asked []ToolCall
+	for _, c := range x.calls {
+		if x.finish(c); json.Valid(c.Arguments) {
+			valid, asked = append(valid, c), append(asked, c.ToolCall)
+		} else {
+			x.InvalidCalls++
+			c.denial = "The arguments of the call were not valid JSON, or were cut off. Repeat the call."
+		}
+		x.Calls = append(x.Calls, c.ToolCall)
+	}
+	if !x.holds() {
+		return
+	}
+	for i, denial := range x.judge(asked) {
+		valid[i].denial = denial
+	}
+	if x.request.HideDenials != nil {
+		x.reportHidden()
+	}
+	if x.withheld || !slices.ContainsFunc(x.calls, func(c *call) bool { return c.denial != "" }) {
+		return
+	}
+
+	name := x.request.deniedTool()
+	for _, c := range x.calls {
+		c.deniedTool = name
+	}
+	edits := slices.DeleteFunc(x.edits, func(e edit) bool { return e.call != nil && e.call.denial == "" })
+	slices.SortFunc(edits, func(a, b edit) int { return cmp.Or(a.event-b.event, cap(b.part)-cap(a.part)) })
+	for len(edits) > 0 {
+		event := edits[0].event
+		count := slices.IndexFunc(edits, func(e edit) bool { return e.event != event })
+		if count < 0 {
+			count = len(edits)
+		}
+		x.held[event] = x.applyEdits(x.held[event], edits[:count])
+		edits = edits[count:]
+	}
+}
+
+// applyEdits returns an event after its edits, which are in the order of their positions.
+func (x *relay) applyEdits(event []byte, edits []edit) (edited []byte) {
+	rest := event
+	for _, e := range edits {
+		at := offset(rest, e.part)
+		edited = append(edited, rest[:at]...)
+		rest = rest[at+len(e.part):]
+
+		if e.call == nil || x.request.HideDenials == nil {
+			edited = append(edited, e.with()...)
+			continue
+		}
+		edited, rest = x.request.withoutCall(edited, rest)
+		if edited == nil {
+			return nil
+		}
+	}
+	return append(edited, rest...)
+}
+
+func (x *relay) reportHidden() {
+	x.withheld = !slices.ContainsFunc(x.calls, func(c *call) bool { return c.denial == "" })
+
+	var denials []Denial
+	var passed []string
+	for _, c := range x.calls {
+		if c.denial == "" {
+			passed = append(passed, c.ID)
+		} else {
+			denials = append(denials, Denial{c.ID, c.denial, x.withheld})
+		}
+	}
+	x.request.HideDenials(denials, passed)
+}
+
+// estimate completes the usage.
+func (x *relay) estimate() {
+	const bytesPerToken = 4
+	r, input := x.request, x.Input+x.Cached
+	x.PromptCut = x.PromptCut || input > 0 && input < r.InputMax/4 && input < r.words() // counting takes time, and is rarely needed
+	if x.Failure != nil && x.textBytes == 0 {
+		return
+	}
+	if input == 0 {
+		x.Input, x.Estimated = int64(len(r.Body)/bytesPerToken), true
+	}
+	if r.API != Embeddings && (x.Output == 0 || !x.Complete) {
+		x.Output, x.Estimated = max(x.Output, x.pieces, x.textBytes/bytesPerToken), true
+	}
+}
+
+// WriteError answers with an error in the API's own format. For an unknown API, it uses OpenAI's.
+func WriteError(w http.ResponseWriter, api API, status int, message string) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_, _ = w.Write(marshal(errorBody(api, status, message))) // the client may be gone
+}
+
+type object = map[string]any
+
+func errorBody(api API, status int, message string) object {
+	kind := map[int]string{401: "authentication_error", 402: "billing_error", 403: "permission_error", 404: "not_found_error", 413: "request_too_large", 429: "rate_limit_error"}[status]
+	if status >= http.StatusInternalServerError {
+		kind = "api_error"
+	} else if kind == "" {
+		kind = "invalid_request_error"
+	}
+	if api == Messages {
+		return object{"type": "error", "error": object{"type": kind, "message": message}}
+	}
+	return object{"error": object{"type": kind, "message": message, "param": nil, "code": nil}}
+}
+
+func errorEvent(api API, message string) []byte {
+	body := errorBody(api, http.StatusBadGateway, message)
+	if api == Chat {
+		return fmt.Appendf(nil, "data: %s\n\n", marshal(body))
+	}
+	if api == Responses {
+		body["code"], body["message"] = "server_error", message
+	}
+	return namedEvent("error", body)
+}
+
+func namedEvent(name string, data object) []byte {
+	data["type"] = name
+	return fmt.Appendf(nil, "event: %s\ndata: %s\n\n", name, marshal(data))
+}

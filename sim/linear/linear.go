@@ -1,0 +1,107 @@
+// Package linear checks whether the history of a session is linearizable. It models the session's head as a register with read and
+// compare-and-swap. Porcupine then searches for an order of the operations that explains all results and respects real time.
+//
+// A chain of steps that shares one Raft entry is a single operation. The caller must find out from the ledger what steps
+// without an answer did.
+package linear
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
+)
+
+// Input is a read of a session's head, or a step from the expected head.
+type Input struct {
+	Read   bool
+	Expect string // "" opens the session
+}
+
+// Output is the answer.
+type Output struct {
+	Won  bool   // whether the step was accepted
+	Head string // read or created
+}
+
+// Operation is a client's operation with its start and end times, in any unit.
+type Operation = porcupine.Operation
+
+// Model returns the model of one session.
+func Model() porcupine.Model {
+	return porcupine.Model{
+		Init: func() any { return "" },
+		Step: func(state, input, output any) (bool, any) {
+			in, out := input.(Input), output.(Output) //nolint:errcheck // operations are made of these alone
+			switch {
+			case in.Read:
+				return out.Head == state, state
+			case out.Won:
+				return in.Expect == state, out.Head
+			default:
+				return in.Expect != state, state
+			}
+		},
+		DescribeOperation: func(input, output any) string {
+			in, out := input.(Input), output.(Output) //nolint:errcheck // operations are made of these alone
+			if in.Read {
+				return fmt.Sprintf("read %.6s", out.Head)
+			}
+			return fmt.Sprintf("step from %.6s: %v %.6s", in.Expect, out.Won, out.Head)
+		},
+	}
+}
+
+// Explained searches for a linearization of a session's history. The result is unknown if it finds none within the limit.
+func Explained(history []Operation, limit time.Duration) porcupine.CheckResult {
+	return porcupine.CheckOperationsTimeout(Model(), history, limit)
+}
+
+// OutcomeOf reports whether a step won. It returns ok = false for refusals that have nothing to do with other steps.
+func OutcomeOf(r *fsm.Receipt) (won, ok bool) {
+	switch r.Code {
+	case pci.Success:
+		return true, true
+	case pci.RejectStateMismatch:
+		return false, true
+	case pci.RejectInvariantFailed: // opened already
+		return false, r.Action == fsm.ActionSessionOpen
+	default:
+		return false, false
+	}
+}
+
+// Tip is a node of a session. The zero Tip is that of a session that is not open.
+type Tip struct{ Head, State string }
+
+// Step is a signed step from one node to the next.
+type Step struct {
+	Envelope *pci.Envelope
+	From, To Tip
+}
+
+// Chain signs n steps of a session, each on the one before it: calls and their results, after a session.open with this data if needed.
+func Chain(agent *fsmtest.Sender, open map[string]any, from Tip, n int) []Step {
+	id, steps := fmt.Sprint(open["session"]), make([]Step, n)
+	for i := range steps {
+		action, to, data := fsm.ActionSessionTransition, "computing", open
+		switch from.State {
+		case "":
+			action, to = fsm.ActionSessionOpen, "init"
+		case "init":
+			data = fsmtest.Transition(id, to, "via", []any{"active"})
+		case "computing":
+			to, data = "validated", fsmtest.Transition(id, "validated")
+		default:
+			data = fsmtest.Transition(id, to, "via", []any{"committed", "active"})
+		}
+		e := agent.Sign(action, data, from.Head)
+		steps[i] = Step{Envelope: e, From: from, To: Tip{fmt.Sprintf("%x", e.Digest()), to}}
+		from = steps[i].To
+	}
+	return steps
+}

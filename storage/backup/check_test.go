@@ -1,0 +1,136 @@
+//test:e2e
+
+package backup_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/storage/backup"
+)
+
+func (r *rig) doWith(action string, members map[string]any, signer client.Sender) {
+	r.t.Helper()
+	data, err := pci.FromGo(members)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.do(action, data, signer)
+}
+
+// check does what `bizra audit` does with a backup.
+func (r *rig) check() (*backup.Contents, error) {
+	if _, err := audit.Run(r.t.Context(), audit.Config{Source: r.dir, Store: store.NewMemory(), Document: r.node.Document}); err != nil {
+		return nil, err
+	}
+	contents, err := r.dir.Check(r.t.Context())
+	if err != nil {
+		return nil, err
+	}
+	err = contents.Err()
+	return contents, err
+}
+
+// TestEveryFileOfABackupIsChecked damages each file. The check finds it, a restore can do without most, and a run with All repairs it.
+func TestEveryFileOfABackupIsChecked(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	for _, name := range []string{"erased", "kept"} {
+		r.doWith("session.open", map[string]any{"region": "a", "session": name, "reason": "the text that is " + name}, r.agent.Signer)
+	}
+	r.run()
+	r.doWith("text.erase", map[string]any{"region": "a", "session": "erased"}, client.Sender{Key: r.node.Operator})
+	entries := r.run().Entries
+	if contents, err := r.check(); err != nil || contents.Present != 1 {
+		t.Fatalf("the sound backup: %v, %v", contents, err)
+	}
+	all, sound := r.config(), r.files()
+	all.All = true
+	for path, text := range sound {
+		if path == "texts/erased" { // only says how far the erasures were carried out
+			continue
+		}
+		for how, damaged := range map[string][]byte{"changed": append(bytes.Clone(text[:len(text)-1]), text[len(text)-1]^0x40), "emptied": {}, "removed": nil} {
+			err := os.RemoveAll(string(r.dir))
+			for name, content := range sound {
+				if name == path {
+					content = damaged
+				}
+				if file := r.path(name); content != nil {
+					err = errors.Join(err, os.MkdirAll(file[:strings.LastIndex(file, "/")], 0o700), os.WriteFile(file, content, 0o600))
+				}
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			contents, err := r.check()
+			if err == nil || strings.HasPrefix(path, "texts/") && (contents.Present != 0 || (contents.Damaged == 1) != (how == "changed")) {
+				t.Errorf("%s was %s, and the check found %v, %v", path, how, contents, err)
+			}
+			if path == "checkpoint" {
+				continue
+			}
+			if got, err := r.salvaged(); (err == nil && got == entries) == strings.HasPrefix(path, "tile/entries/") {
+				t.Errorf("%s was %s, and a restore has %d of %d entries: %v", path, how, got, entries, err)
+			}
+			_, err = backup.Run(t.Context(), all)
+			if contents, checked := r.check(); err != nil || checked != nil || contents.Present != 1 {
+				t.Errorf("%s was %s and not repaired: %v, %v, %v", path, how, err, contents, checked)
+			}
+		}
+	}
+	if len(sound) < 7 {
+		t.Errorf("the backup has %d files", len(sound))
+	}
+}
+
+func (r *rig) salvaged() (entries int64, err error) {
+	source, err := r.dir.Salvage(r.t.Context())
+	if err != nil {
+		return 0, err
+	}
+	report, err := audit.Run(r.t.Context(), audit.Config{Source: source, Store: store.NewMemory(), Document: r.node.Document})
+	return report.Entries, err
+}
+
+// leaderless is a node that cannot make linearizable reads.
+type leaderless struct{ backup.Source }
+
+func (leaderless) Federation(context.Context) (*client.Federation, error) {
+	return nil, &client.Problem{Status: 503}
+}
+
+func TestBackupWithoutALeader(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.submit(3)
+	complete := r.run()
+	cfg := backup.Config{Source: leaderless{}, Stale: r.Stale(), Dir: backup.Dir(t.TempDir())}
+	report, err := backup.Run(t.Context(), cfg)
+	if err != nil || report.Entries != complete.Entries || !errors.Is(report.Err(), backup.ErrIncomplete) || complete.Err() != nil {
+		t.Errorf("without a leader: %+v, %v; with one: %+v", report, err, complete)
+	}
+	if lagging := (backup.Report{Missing: 1}); !errors.Is(lagging.Err(), backup.ErrIncomplete) {
+		t.Error("a backup that lacks an entry counts as complete")
+	}
+}
+
+func TestLastingFailures(t *testing.T) {
+	for err, want := range map[error]bool{
+		&client.Problem{Status: 401}: true, &client.Problem{Status: 403}: true, backup.ErrNotBackup: true, backup.ErrOlder: true,
+		os.ErrPermission: true, &client.Problem{Status: 503}: false, backup.ErrBusy: false, backup.ErrIncomplete: false, errCut: false,
+	} {
+		if got := backup.Lasting(fmt.Errorf("a run: %w", err)); got != want {
+			t.Errorf("%v lasts: %v, want %v", err, got, want)
+		}
+	}
+}
