@@ -34,7 +34,7 @@ linters:
     - makezero
     - nilerr
     - wastedassign
-    # House rules: imports, initialisation, size, tests.
+    # House rules: imports, initialization, size, tests.
     - depguard
     - forbidigo
     - funlen

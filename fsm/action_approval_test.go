@@ -260,7 +260,7 @@ func TestStandingApprovalCoversOneRule(t *testing.T) {
 		t.Helper()
 		sessions++
 		id := fmt.Sprint("s", sessions)
-		rec := r.want(code, alice.Sign("session.transition", computing(id, effect.Normalise(effects), "approval", callID(1)), r.walk(alice, id, "active").Head))
+		rec := r.want(code, alice.Sign("session.transition", computing(id, effect.Normalize(effects), "approval", callID(1)), r.walk(alice, id, "active").Head))
 		if rec.Reason != reason {
 			t.Errorf("a step with the effects %v has the reason %q, want %q", effects, rec.Reason, reason)
 		}

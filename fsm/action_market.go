@@ -39,11 +39,11 @@ func (a *action) readTrade(o *pci.Object) {
 	case ActionMarketIssue:
 		a.trade = market.Issue{Resource: readResource(o, "resource"), Quantity: o.Int("quantity"), Price: o.Int("price_micro")}
 	case ActionMarketReassess:
-		a.trade = market.Reassess{Licence: readLicence(o), Price: o.Int("price_micro")}
+		a.trade = market.Reassess{License: readLicense(o), Price: o.Int("price_micro")}
 	case ActionMarketBuy:
-		a.trade = market.Buy{Licence: readLicence(o), Limit: o.Int("limit_micro"), Price: o.Int("price_micro")}
+		a.trade = market.Buy{License: readLicense(o), Limit: o.Int("limit_micro"), Price: o.Int("price_micro")}
 	case ActionMarketRelease:
-		a.trade = market.Release{Licence: readLicence(o)}
+		a.trade = market.Release{License: readLicense(o)}
 	default:
 		a.anyone = true
 		to := o.Text("to", ownerBytesMax)
@@ -54,10 +54,10 @@ func (a *action) readTrade(o *pci.Object) {
 	}
 }
 
-func readLicence(o *pci.Object) int64 {
-	number := o.Int("licence")
+func readLicense(o *pci.Object) int64 {
+	number := o.Int("license")
 	if number < 0 {
-		o.Fault("data.licence is %d: licences are numbered from 0", number)
+		o.Fault("data.license is %d: licenses are numbered from 0", number)
 	}
 	return number
 }
@@ -181,13 +181,13 @@ func (m *Machine) applyTrade(j *evaluation) error {
 	}
 	j.out.Market = &outcome.Trade{Paid: did.Paid, Tax: did.Tax, Lapsed: did.Lapsed, Revoked: did.Revoked}
 	if j.act.name != ActionMarketPay {
-		j.out.Market.Licence = &did.Licence
+		j.out.Market.License = &did.License
 	}
 	return nil
 }
 
-// checkLicences refuses a transition that uses more of a resource than its agent's owner has licences for.
-func (m *Machine) checkLicences(j *evaluation) error {
+// checkLicenses refuses a transition that uses more of a resource than its agent's owner has licenses for.
+func (m *Machine) checkLicenses(j *evaluation) error {
 	needs := j.act.needs
 	if needs.quantity == 0 {
 		return nil
@@ -202,7 +202,7 @@ func (m *Machine) checkLicences(j *evaluation) error {
 	}
 	held, err := mk.Units(j.at.log, j.sender.agent.Owner, needs.kind)
 	if err != nil {
-		return fmt.Errorf("look up licences: %w", err)
+		return fmt.Errorf("look up licenses: %w", err)
 	}
 	if held < needs.quantity {
 		j.out.Unlicensed = &outcome.Unlicensed{Owner: j.sender.agent.Owner, Resource: needs.kind, Asked: needs.quantity, Held: held}

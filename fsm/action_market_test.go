@@ -61,12 +61,12 @@ func (w *trader) issue(resource string, quantity, price int64) *pci.Envelope {
 	return w.sign("market.issue", "resource", resource, "quantity", quantity, "price_micro", price)
 }
 
-func (w *trader) buy(licence, limit, price int64) *pci.Envelope {
-	return w.sign("market.buy", "licence", licence, "limit_micro", limit, "price_micro", price)
+func (w *trader) buy(license, limit, price int64) *pci.Envelope {
+	return w.sign("market.buy", "license", license, "limit_micro", limit, "price_micro", price)
 }
 
-func (w *trader) reassess(licence, price int64) *pci.Envelope {
-	return w.sign("market.reassess", "licence", licence, "price_micro", price)
+func (w *trader) reassess(license, price int64) *pci.Envelope {
+	return w.sign("market.reassess", "license", license, "price_micro", price)
 }
 
 func (w *trader) grant(amount int64) *pci.Envelope {
@@ -76,7 +76,7 @@ func (w *trader) grant(amount int64) *pci.Envelope {
 	})
 }
 
-// trades gives an agent's owner a number of gpu licences.
+// trades gives an agent's owner a number of gpu licenses.
 func (r *rig) trades(id, owner string, gpu int64) {
 	r.t.Helper()
 	w := &trader{r: r, agent: r.fed.Agent(id, r.now), operator: r.fed.Operator("a", r.now)}
@@ -101,14 +101,14 @@ func TestMarket(t *testing.T) {
 
 	lacks := r.want(pci.RejectADLInvalidTx, a.agent.Sign("session.transition", to("s", "active", "resource", gpu(4)), head))
 	if u := lacks.Unlicensed; u == nil || *u != (outcome.Unlicensed{Owner: a.owner(), Resource: market.GPU, Asked: 4}) || !strings.Contains(lacks.Message(), "bizra market issue gpu 4") {
-		t.Fatalf("without a licence: %+v: %s", lacks, lacks.Message())
+		t.Fatalf("without a license: %+v: %s", lacks, lacks.Message())
 	}
 	r.want(pci.RejectADLNegativeHolding, a.issue("gpu", 4, 5*credit))
 	r.want(pci.Success, a.grant(1000*credit))
 	r.want(pci.Success, b.grant(1000*credit))
 	r.want(pci.RejectADLNegativeHolding, b.grant(1_000_000*credit))
 	got := r.want(pci.Success, a.issue("gpu", 4, 5*credit))
-	if m := got.Market; m == nil || m.Licence == nil || *m.Licence != 0 || m.Paid != 8*credit {
+	if m := got.Market; m == nil || m.License == nil || *m.License != 0 || m.Paid != 8*credit {
 		t.Fatalf("issue: %+v", got.Market)
 	}
 	r.want(pci.RejectADLInvalidTx, a.issue("gpu", 61, 5*credit))
@@ -138,7 +138,7 @@ func TestMarket(t *testing.T) {
 	if e := epochs[0]; e.Number != 1 || e.Tax != credit/2 || e.Each != credit/2 || e.Holders != 1 || e.Declared != 10*credit || e.Pot != 0 {
 		t.Fatalf("epoch: %+v", e)
 	}
-	r.want(pci.Success, b.sign("market.release", "licence", 0))
+	r.want(pci.Success, b.sign("market.release", "license", 0))
 	if s := r.market(); s.Head.Issued[market.GPU] != 0 || s.Gini.Holders() != 0 || s.Head.Supply != 1_000_000*credit {
 		t.Fatalf("after the release: %+v", s)
 	}
@@ -153,7 +153,7 @@ func TestNoMarketWithoutRules(t *testing.T) {
 	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
 	size := r.size()
 	for _, e := range []*pci.Envelope{
-		a.issue("gpu", 1, credit), a.buy(0, credit, credit), a.reassess(0, credit), a.sign("market.release", "licence", 0), a.grant(credit),
+		a.issue("gpu", 1, credit), a.buy(0, credit, credit), a.reassess(0, credit), a.sign("market.release", "license", 0), a.grant(credit),
 		a.agent.Sign("session.transition", to("s", "active", "resource", map[string]any{"type": "gpu", "quantity": 1}), head),
 	} {
 		if rec := r.want(pci.RejectSchema, e); rec.HasEntry || !strings.Contains(rec.Message(), "has no market") {
@@ -177,9 +177,9 @@ func TestMarketDataIsChecked(t *testing.T) {
 	head := r.want(pci.Success, a.agent.Sign("session.open", open("s"), "")).Head
 	good := map[string]map[string]any{
 		"market.issue":    inMarket("resource", "gpu", "quantity", 1, "price_micro", credit),
-		"market.reassess": inMarket("licence", 0, "price_micro", credit),
-		"market.buy":      inMarket("licence", 0, "limit_micro", credit, "price_micro", credit),
-		"market.release":  inMarket("licence", 0),
+		"market.reassess": inMarket("license", 0, "price_micro", credit),
+		"market.buy":      inMarket("license", 0, "limit_micro", credit, "price_micro", credit),
+		"market.release":  inMarket("license", 0),
 		"market.pay":      inMarket("to", "x", "amount_micro", credit),
 	}
 	tried := 0
@@ -200,8 +200,8 @@ func TestMarketDataIsChecked(t *testing.T) {
 			refuse("without "+name, action, changed(data, name, nil), "")
 			refuse("of another type "+name, action, changed(data, name, 1.5), "")
 		}
-		if _, has := data["licence"]; has {
-			refuse("licence below 0", action, changed(data, "licence", -1), "")
+		if _, has := data["license"]; has {
+			refuse("license below 0", action, changed(data, "license", -1), "")
 		}
 	}
 	refuse("unknown resource", "market.issue", changed(good["market.issue"], "resource", "tpu"), "")
@@ -339,19 +339,19 @@ func drawTrade(rt *rapid.T, r *rig, w *trader) *pci.Envelope {
 	s := r.market()
 	price := rapid.SampledFrom([]int64{s.NewcomerLeast, s.NewcomerSure, credit, 3 * credit, 20 * credit, 90 * credit}).Draw(rt, "price")
 	price = min(price, 2000*credit)
-	licence := rapid.Int64Range(0, s.Head.Next).Draw(rt, "licence")
-	if h, err := r.view().Holder(w.owner()); err == nil && len(h.Licences) > 0 && rapid.IntRange(0, 4).Draw(rt, "own") > 0 {
-		licence = rapid.SampledFrom(h.Licences).Draw(rt, "of its own")
+	license := rapid.Int64Range(0, s.Head.Next).Draw(rt, "license")
+	if h, err := r.view().Holder(w.owner()); err == nil && len(h.Licenses) > 0 && rapid.IntRange(0, 4).Draw(rt, "own") > 0 {
+		license = rapid.SampledFrom(h.Licenses).Draw(rt, "of its own")
 	}
 	switch rapid.IntRange(0, 8).Draw(rt, "step") {
 	case 0, 1, 2:
 		return w.issue(rapid.SampledFrom([]string{"gpu", "cpu", "storage"}).Draw(rt, "resource"), rapid.Int64Range(1, 20).Draw(rt, "units"), price)
 	case 3, 4:
-		return w.reassess(licence, price)
+		return w.reassess(license, price)
 	case 5:
 		return w.buy(rapid.Int64Range(0, s.Head.Next).Draw(rt, "bought"), 2000*credit, price)
 	case 6:
-		return w.sign("market.release", "licence", licence)
+		return w.sign("market.release", "license", license)
 	case 7:
 		return w.sign("market.pay", "to", fmt.Sprintf("owner-of-t%d", rapid.IntRange(0, 7).Draw(rt, "to")), "amount_micro", price)
 	default:
@@ -368,7 +368,7 @@ func (r *rig) conserves(t interface{ Fatalf(string, ...any) }) {
 	var values []int64
 	for _, h := range holders {
 		sum += h.Balance
-		if len(h.Licences) > 0 {
+		if len(h.Licenses) > 0 {
 			values = append(values, h.Value)
 		}
 	}
@@ -494,7 +494,7 @@ func TestEpochsAreListedAcrossGaps(t *testing.T) {
 	}
 }
 
-// TestSelfRegisteredAgentsHoldNothing: a name costs nothing, so it must not lead to credits or licences.
+// TestSelfRegisteredAgentsHoldNothing: a name costs nothing, so it must not lead to credits or licenses.
 func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market, fsmtest.Open))
 	alice := r.trader("alice")
@@ -519,7 +519,7 @@ func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
 		refused(w.issue("cpu", 1, 5*credit))
 		refused(w.buy(0, 5*credit, 5*credit))
 		refused(w.reassess(0, credit))
-		refused(w.sign("market.release", "licence", 0))
+		refused(w.sign("market.release", "license", 0))
 		refused(w.sign("market.pay", "to", "friend", "amount_micro", credit))
 	}
 	refused(alice.sign("market.pay", "to", "guest", "amount_micro", credit))
@@ -567,7 +567,7 @@ func TestRefusalsNameValueAndLimit(t *testing.T) {
 		{b.buy(0, 14*credit, 5*credit), "This needs 14 credits, and there are 10."},
 		{b.sign("market.pay", "to", "x", "amount_micro", 11*credit), "This needs 11 credits, and there are 10."},
 		{b.grant(1_000_000 * credit), "This needs 1000000 credits, and there are 998998."},
-		{b.buy(0, 9*credit, 5*credit), "The licence costs 14 credits, and your limit is 9."},
+		{b.buy(0, 9*credit, 5*credit), "The license costs 14 credits, and your limit is 9."},
 		{b.issue("gpu", 1, 2*credit-1), "You would declare 1.999999 credits in all, and the minimum is 2."},
 		{b.issue("gpu", 1, 126*credit), "The Gini coefficient would be 0.4, and the limit is 0.35."},
 	} {

@@ -37,7 +37,7 @@ func (m *Machine) checkTip(j *evaluation) (err error) {
 }
 
 // applySession opens a session or adds a step to one, after [Machine.checkTip]. It runs the gates ROLE and STATE of sessions,
-// NTU, FATE, INVARIANT and BUDGET, and checks licences.
+// NTU, FATE, INVARIANT and BUDGET, and checks licenses.
 func (m *Machine) applySession(j *evaluation) (err error) {
 	st, rec := &j.act.step, j.session
 	st.Index = m.log.Size()
@@ -68,7 +68,7 @@ func (m *Machine) applySession(j *evaluation) (err error) {
 	if err := m.chargeBudget(j, rec, &unit); err != nil {
 		return err
 	}
-	if err := m.checkLicences(j); err != nil {
+	if err := m.checkLicenses(j); err != nil {
 		return err
 	}
 

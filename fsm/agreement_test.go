@@ -80,7 +80,7 @@ func (w *worker) random(r *rand.Rand) *pci.Envelope {
 // asMembers is data.effects for effects in any order.
 func asMembers(effects []effect.Effect) []any {
 	list := make([]any, 0, len(effects))
-	for _, e := range effect.Normalise(effects) {
+	for _, e := range effect.Normalize(effects) {
 		list = append(list, e.Members())
 	}
 	return list

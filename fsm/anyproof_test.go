@@ -180,7 +180,7 @@ func (c *chooser) effects() []any {
 			Where: rapid.SampledFrom(effect.Places()).Draw(rt, "where"), Whole: rapid.Bool().Draw(rt, "whole"), Lost: rapid.Bool().Draw(rt, "lost"),
 		}
 	}), 0, rapid.SampledFrom([]int{1, 1, effect.Max}).Draw(c.rt, "effects")).Draw(c.rt, "effects")
-	return asMembers(effect.Normalise(all))
+	return asMembers(effect.Normalize(all))
 }
 
 func (c *chooser) data(action string) map[string]any {
@@ -205,11 +205,11 @@ func (c *chooser) data(action string) map[string]any {
 	case "market.issue":
 		return inMarket("resource", "gpu", "quantity", c.count(), "price_micro", c.count())
 	case "market.reassess":
-		return inMarket("licence", c.licence(), "price_micro", c.count())
+		return inMarket("license", c.license(), "price_micro", c.count())
 	case "market.buy":
-		return inMarket("licence", c.licence(), "limit_micro", c.count(), "price_micro", c.count())
+		return inMarket("license", c.license(), "limit_micro", c.count(), "price_micro", c.count())
 	case "market.release":
-		return inMarket("licence", c.licence())
+		return inMarket("license", c.license())
 	case "market.pay":
 		return inMarket("to", c.text(256), "amount_micro", c.count())
 	case "memory.store", "memory.forget":
@@ -223,7 +223,7 @@ func (c *chooser) data(action string) map[string]any {
 	}
 }
 
-func (c *chooser) licence() int64 { return rapid.Int64Range(0, 3).Draw(c.rt, "licence") }
+func (c *chooser) license() int64 { return rapid.Int64Range(0, 3).Draw(c.rt, "license") }
 
 func (c *chooser) operates(action string) map[string]any {
 	key := hexKey(rapid.SampledFrom([]string{"one", "two", "agent-alice", "a-1"}).Draw(c.rt, "key"))

@@ -101,7 +101,7 @@ func (c child) brings(region string, a *fsm.Adoption) *pci.Envelope {
 	return c.as(region).Sign(fsm.ActionChildAdopt, data, "")
 }
 
-// adopt changes the child's document, here and in the parent. The keys in the maps change only afterwards.
+// adopt changes the child's document, here and in the parent. The keys in the maps change only afterward.
 func (c child) adopt(change func(*federation.Document)) {
 	c.r.t.Helper()
 	next, a := c.adoption(change)

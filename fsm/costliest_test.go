@@ -75,7 +75,7 @@ func manyEffects() []any {
 			all = append(all, effect.Effect{Does: "run", What: what, Where: where, Labels: labels})
 		}
 	}
-	return asMembers(effect.Normalise(all))
+	return asMembers(effect.Normalize(all))
 }
 
 // runes is a text of different characters, each far from the others.
@@ -171,16 +171,16 @@ func costliest() []worst {
 			}
 			return next(99)
 		}},
-		{name: "market.buy", reads: 2*market.LicencesMax + usualReads, constitution: fsmtest.Market, sign: func(r *rig, _ *fsmtest.Sender, id string) *pci.Envelope {
+		{name: "market.buy", reads: 2*market.LicensesMax + usualReads, constitution: fsmtest.Market, sign: func(r *rig, _ *fsmtest.Sender, id string) *pci.Envelope {
 			buyer, seller := r.trader("buyer-of-"+id), r.trader("seller-of-"+id)
 			r.want(pci.Success, seller.grant(1000*credit))
 			r.want(pci.Success, buyer.grant(1000*credit))
-			licence := int64(0)
-			for range market.LicencesMax - 1 { // in turns, as the Gini coefficient demands
-				licence = *r.want(pci.Success, seller.issue("cpu", 1, credit)).Market.Licence
+			license := int64(0)
+			for range market.LicensesMax - 1 { // in turns, as the Gini coefficient demands
+				license = *r.want(pci.Success, seller.issue("cpu", 1, credit)).Market.License
 				r.want(pci.Success, buyer.issue("cpu", 1, credit))
 			}
-			return buyer.buy(licence, 10*credit, credit)
+			return buyer.buy(license, 10*credit, credit)
 		}},
 		{name: "agent.register", sign: func(r *rig, _ *fsmtest.Sender, id string) *pci.Envelope {
 			long := id + strings.Repeat("\"", 250-len(id))

@@ -15,7 +15,7 @@ import (
 // other regions follow. docs/reference/protocol.md has the rules and explains why they are safe. Package consensus/federation/amend decides
 // when to take which step.
 
-// Steps of a region towards the next federation document.
+// Steps of a region toward the next federation document.
 const (
 	StepPrepare     = "prepare" // it votes for a document, once in a round
 	StepSignPrepare = "sign-prepare"
@@ -178,7 +178,7 @@ type documentCommand struct {
 	Document []byte // canonical form, for [StepAdopt]
 }
 
-// EncodeDocumentStep returns the command by which a region takes a step towards the next federation document. The
+// EncodeDocumentStep returns the command by which a region takes a step toward the next federation document. The
 // command has no effect if the step does not follow from those before. document is the canonical form of the document
 // for [StepAdopt], else nil.
 func EncodeDocumentStep(stampMillis int64, s *DocumentStep, document []byte) []byte {
@@ -189,7 +189,7 @@ func EncodeDocumentStep(stampMillis int64, s *DocumentStep, document []byte) []b
 func (m *Machine) stepDocument(payload []byte) error {
 	var c documentCommand
 	if err := m.enc.dec.Unmarshal(payload, &c); err != nil {
-		return fmt.Errorf("%w: decode a step towards the next federation document: %w", ErrStop, err)
+		return fmt.Errorf("%w: decode a step toward the next federation document: %w", ErrStop, err)
 	}
 	switch c.Step.Step {
 	case StepAdopt:

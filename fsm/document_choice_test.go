@@ -20,8 +20,8 @@ func endorse(fed *fsmtest.Federation, v federation.Vote, regions ...string) (lis
 	return list
 }
 
-// TestStepsTowardsADocument: a step becomes an entry only if the previous steps allow it. Re-executing the ledger gives the same result.
-func TestStepsTowardsADocument(t *testing.T) {
+// TestStepsTowardADocument: a step becomes an entry only if the previous steps allow it. Re-executing the ledger gives the same result.
+func TestStepsTowardADocument(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 1))
 	fed, next, other := r.fed, r.fed.Next(fsmtest.Stricter), r.fed.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.97 })
 	approval := func(next *fsmtest.Federation, action string) fsm.Receipt {

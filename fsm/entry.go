@@ -22,7 +22,7 @@ const (
 	EntryEpoch   = "epoch"   // settles one or more epochs of the market
 	EntryVersion = "version" // the next state version is in force after this entry
 	EntryBreaker = "breaker" // the breaker of an agent changes its state
-	// EntryDocument is a step of the region towards the next federation document, see [DocumentStep].
+	// EntryDocument is a step of the region toward the next federation document, see [DocumentStep].
 	EntryDocument = "document"
 )
 

@@ -33,7 +33,7 @@ type conduct struct {
 	Accepted    int64    // number of accepted proofs, whatever the action
 	Refused     int64
 	Failed      int64   // accepted transitions to failed
-	Outcomes    int64   // proofs that counted, see [judgement.measured]
+	Outcomes    int64   // proofs that counted, see [judgment.measured]
 	Measured    float64 // measured SNR at Minute
 	Minute      int64   // minute of log time of the last outcome
 	Unit        []byte  // unit over the outcomes, encoded
@@ -103,7 +103,7 @@ func (c *conduct) reputation(t int64) float64 {
 	return exact.Mul(c.unit.State().Belief, c.measuredAt(t))
 }
 
-// count counts a proof that became an entry. If it is measured, value is its outcome: see [judgement.measured].
+// count counts a proof that became an entry. If it is measured, value is its outcome: see [judgment.measured].
 func (c *conduct) count(t int64, code pci.Code, measured bool, value float64) error {
 	if code == pci.Success {
 		c.Accepted++

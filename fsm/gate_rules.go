@@ -106,7 +106,7 @@ func (w *work) approved(r *outcome.RuleDecision, kind, approver string) *outcome
 	return r
 }
 
-// StepDecision is the judgement of a transition under a constitution.
+// StepDecision is the judgment of a transition under a constitution.
 type StepDecision struct {
 	RuleDecision *outcome.RuleDecision // nil if no rule matched
 	Reason       string                // why the rules refuse the transition; "" if they allow it

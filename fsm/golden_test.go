@@ -128,7 +128,7 @@ type golden struct {
 	opened   int
 	careless bool // what is being made may be wrong
 	names    int
-	trades   int             // issues that were tried: licences have lower numbers
+	trades   int             // issues that were tried: licenses have lower numbers
 	sent     []*pci.Envelope // some of them, to be sent again
 	commands int
 	log      hash.Hash
@@ -150,7 +150,7 @@ func newGolden(t *testing.T, fed *fsmtest.Federation) *golden {
 		tips: map[string][]goldenTip{}, log: sha256.New(), receipts: sha256.New(), codes: map[pci.Code]int{}, reasons: map[string]int{},
 	}
 	for range 12 {
-		g.enrol()
+		g.enroll()
 	}
 	return g
 }
@@ -198,7 +198,7 @@ func (g *golden) submit(envs ...*pci.Envelope) {
 	}
 }
 
-func (g *golden) enrol() {
+func (g *golden) enroll() {
 	g.names++
 	a := g.r.fed.Agent(fmt.Sprintf("agent-%d", g.names), g.r.now)
 	g.operator.NowMillis = g.r.now
@@ -240,14 +240,14 @@ func (g *golden) next() {
 		}
 		g.submit(g.proof())
 	case 10, 11, 12:
-		g.memorise()
+		g.memorize()
 	default:
 		g.submit(g.proof())
 	}
 }
 
-// memorise stores, replaces or forgets a memory. Few agents use few texts and scopes, so that they collide.
-func (g *golden) memorise() {
+// memorize stores, replaces or forgets a memory. Few agents use few texts and scopes, so that they collide.
+func (g *golden) memorize() {
 	a, text := pick(g, g.agents[4:6]), fmt.Sprint("note ", g.dice(60))
 	a.NowMillis, g.operator.NowMillis = g.r.now, g.r.now
 	s := memory.Store{Scope: pick(g, []string{"person", "project:p", "team:t"}), Text: textSum(text)}
@@ -275,7 +275,7 @@ func (g *golden) operate() {
 	}
 	switch g.dice(9) {
 	case 0:
-		g.enrol()
+		g.enroll()
 	case 1:
 		if len(g.agents) > 8 {
 			last := g.agents[len(g.agents)-1]
@@ -377,7 +377,7 @@ func (g *golden) trade(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope
 	if g.careless || g.dice(12) == 0 {
 		price = pick(g, []int64{market.Credit - 1, market.Credit, 40 * market.Credit, 400 * market.Credit})
 	}
-	licence := g.dice(g.trades + 1)
+	license := g.dice(g.trades + 1)
 	switch kind := g.dice(10); {
 	case kind < 2:
 		g.operator.NowMillis = g.r.now
@@ -386,13 +386,13 @@ func (g *golden) trade(a *fsmtest.Sender, change func(*pci.Draft)) *pci.Envelope
 		g.trades++
 		return a.Sign("market.issue", map[string]any{"region": "a", "resource": pick(g, []string{"cpu", "gpu"}), "quantity": 1 + g.dice(4), "price_micro": price}, "", change)
 	case kind < 7:
-		return a.Sign("market.buy", map[string]any{"region": "a", "licence": licence, "limit_micro": 2 * price, "price_micro": price}, "", change)
+		return a.Sign("market.buy", map[string]any{"region": "a", "license": license, "limit_micro": 2 * price, "price_micro": price}, "", change)
 	case kind < 8:
-		return a.Sign("market.reassess", map[string]any{"region": "a", "licence": licence, "price_micro": price}, "", change)
+		return a.Sign("market.reassess", map[string]any{"region": "a", "license": license, "price_micro": price}, "", change)
 	case kind < 9:
 		return a.Sign("market.pay", map[string]any{"region": "a", "to": "owner-of-" + pick(g, g.agents).AgentID, "amount_micro": price}, "", change)
 	default:
-		return a.Sign("market.release", map[string]any{"region": "a", "licence": licence}, "", change)
+		return a.Sign("market.release", map[string]any{"region": "a", "license": license}, "", change)
 	}
 }
 

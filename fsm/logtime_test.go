@@ -20,7 +20,7 @@ func (r *rig) setClocks(millis int64, agents ...*fsmtest.Sender) {
 	}
 }
 
-// TestARegionWhoseClocksWereAhead: all clocks are a year ahead for one proof, as after a start before the time is synchronised. The
+// TestARegionWhoseClocksWereAhead: all clocks are a year ahead for one proof, as after a start before the time is synchronized. The
 // region serves again as soon as they are right, and log time still advances.
 func TestARegionWhoseClocksWereAhead(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))

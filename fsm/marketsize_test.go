@@ -23,14 +23,14 @@ func TestAnEpochFitsOneCommit(t *testing.T) {
 		return int64(len(b))
 	}
 	owner := strings.Repeat("x", market.OwnerBytesMax)
-	numbers := make([]int64, market.LicencesTotalMax/market.HoldersMax)
+	numbers := make([]int64, market.LicensesTotalMax/market.HoldersMax)
 	for i := range numbers {
 		numbers[i] = math.MaxInt64
 	}
-	holder := size(market.Holder{Owner: owner, Balance: math.MaxInt64, Value: math.MaxInt64, TaxedMillis: math.MaxInt64, Licences: numbers})
-	licence := size(market.Licence{Number: math.MaxInt64, Owner: owner, Resource: math.MaxUint8, Quantity: math.MaxInt64, Price: math.MaxInt64,
+	holder := size(market.Holder{Owner: owner, Balance: math.MaxInt64, Value: math.MaxInt64, TaxedMillis: math.MaxInt64, Licenses: numbers})
+	license := size(market.License{Number: math.MaxInt64, Owner: owner, Resource: math.MaxUint8, Quantity: math.MaxInt64, Price: math.MaxInt64,
 		IssuedMillis: math.MaxInt64, DeclaredMillis: math.MaxInt64})
-	all := market.HoldersMax*(holder+2*(keyMax+market.OwnerBytesMax)) + market.LicencesTotalMax*(licence+2*keyMax)
+	all := market.HoldersMax*(holder+2*(keyMax+market.OwnerBytesMax)) + market.LicensesTotalMax*(license+2*keyMax)
 	t.Logf("at most %d MiB of %d", all>>20, store.CommitBytesMax>>20)
 	if all > store.CommitBytesMax*9/10 {
 		t.Errorf("an epoch may write %d bytes, and a commit takes %d", all, store.CommitBytesMax)

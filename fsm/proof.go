@@ -172,7 +172,7 @@ func (m *Machine) recordConduct(j *evaluation) error {
 	return nil
 }
 
-// measured reports whether a proof counts towards the agent's measured SNR, and with which value. An accepted
+// measured reports whether a proof counts toward the agent's measured SNR, and with which value. An accepted
 // transition counts as 1, unless it leads to failed. A refusal because a score is below its minimum counts as 0. Other
 // refusals can happen to an honest agent, so they do not count. Other accepted actions do not count either, because an
 // agent could improve its record with them for free.

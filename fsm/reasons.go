@@ -139,7 +139,7 @@ var sentences = map[string]string{
 	reasonMemoryVersions:         fmt.Sprintf("A memory has at most %d versions; store a new memory, and forget this one.", memory.VersionsMax),
 	reasonMemoryOwner:            "Only its author, an agent of the author's owner or an operator can forget a memory; ask one of them.",
 	reasonBudgetNone:             "data.use charges a budget, but the session has none yet; it gets one with a standard step to computing.",
-	reasonSelfRegistered:         "An agent that registered itself cannot hold credits or licences. An operator must first register it, with the same id and key: `bizra agent register`. If it has taken the name of somebody else's account, `bizra agent revoke` lets that account be paid.",
+	reasonSelfRegistered:         "An agent that registered itself cannot hold credits or licenses. An operator must first register it, with the same id and key: `bizra agent register`. If it has taken the name of somebody else's account, `bizra agent revoke` lets that account be paid.",
 	reasonNeedsQuorum:            "In a federation of several regions, a quorum of them chooses the next document; approve it with `bizra federation approve`.",
 	reasonOneRegion:              "A federation of one region needs no approvals; adopt the document with federation.adopt.",
 	reasonVersionNotNext:         "data.version must be one more than that of the document in force; GET /v1/federation shows it.",

@@ -174,10 +174,10 @@ func FuzzParseEntry(f *testing.F) {
 	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", AheadMillis: 1}
 	e.Envelope = fed.Agent("x", start).Sign(fsm.ActionSessionTransition, map[string]any{"envelope": nil}, "")
 	f.Add(e.AppendCanonical(nil))
-	licence := int64(4)
-	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: 10, TimeMillis: start, Envelope: fed.Agent("x", start).Sign("market.release", inMarket("licence", 4), "")}
+	license := int64(4)
+	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: 10, TimeMillis: start, Envelope: fed.Agent("x", start).Sign("market.release", inMarket("license", 4), "")}
 	for _, e.Outcome.Proof = range []outcome.Proof{
-		{Details: outcome.Details{Market: &outcome.Trade{Licence: &licence, Paid: 1, Tax: 2, Lapsed: []int64{5}, Revoked: []int64{6, 7}}}},
+		{Details: outcome.Details{Market: &outcome.Trade{License: &license, Paid: 1, Tax: 2, Lapsed: []int64{5}, Revoked: []int64{6, 7}}}},
 		{Details: outcome.Details{Market: &outcome.Trade{}}},
 		{Code: pci.RejectADLInvalidTx, Reason: "unlicensed", Details: outcome.Details{Unlicensed: &outcome.Unlicensed{Owner: "öwner", Resource: market.GPU, Asked: 2, Held: 1}}},
 	} {

@@ -317,7 +317,7 @@ func TestCorruptionIsFound(t *testing.T) {
 	}
 	for _, prefix := range []string{
 		"Shead", "Sagent/", "Skey/", "Sconduct/", "Svoters", "N", "U", "X", "R", "E", "H", "T", "Z", "K",
-		"Smarket/head", "Smarket/holder/", "Smarket/licence/",
+		"Smarket/head", "Smarket/holder/", "Smarket/license/",
 	} {
 		for _, del := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s deleted %v", prefix, del), func(t *testing.T) {

@@ -229,7 +229,7 @@ func (p *SessionProof) Verify(state [32]byte, size int64, e *Entry) (*session.Se
 }
 
 // Close closes all views that the machine keeps, after waiting for their readers. It does not close the store. The
-// machine must not be used afterwards.
+// machine must not be used afterward.
 func (m *Machine) Close() error {
 	m.stopped = fmt.Errorf("%w: the machine was closed", ErrStop)
 	return m.sealed.close()

@@ -53,7 +53,7 @@ const (
 	stateReport   = "report"
 	stateMarket   = "market/head"
 	stateHolder   = "market/holder/"  // ‖ owner
-	stateLicence  = "market/licence/" // ‖ number, 8 bytes big-endian
+	stateLicense  = "market/license/" // ‖ number, 8 bytes big-endian
 
 	stateMemory     = "memory/"      // ‖ id, in hexadecimal
 	stateMemoryText = "memory-text/" // ‖ digest of a text ‖ agent_id: id of the memory, until it is forgotten

@@ -99,7 +99,7 @@ func (g *generations[V]) get(key []byte) (value V, ok bool) {
 	return value, ok
 }
 
-// put keeps value, which the caller must not change afterwards.
+// put keeps value, which the caller must not change afterward.
 func (g *generations[V]) put(key []byte, value V) {
 	if len(g.young) >= g.max || g.bytes >= cacheBytesMax {
 		clear(g.old)

@@ -18,9 +18,9 @@ type marketRecords struct {
 
 func (m *Machine) marketRecords() marketRecords { return marketRecords{m.enc, m.scratch, m.st} }
 
-func licenceKey(number int64) []byte {
-	key := make([]byte, 0, 1+len(stateLicence)+8)
-	return binary.BigEndian.AppendUint64(append(append(key, keyState), stateLicence...), uint64(number)) //nolint:gosec // never negative
+func licenseKey(number int64) []byte {
+	key := make([]byte, 0, 1+len(stateLicense)+8)
+	return binary.BigEndian.AppendUint64(append(append(key, keyState), stateLicense...), uint64(number)) //nolint:gosec // never negative
 }
 
 func (r marketRecords) Head() (h market.Head, found bool, err error) {
@@ -50,21 +50,21 @@ func (r marketRecords) Holders(visit func(market.Holder) error) error {
 	return visitAll(r, stateHolder, visit)
 }
 
-func (r marketRecords) Licence(number int64) (l market.Licence, found bool, err error) {
-	found, err = load(r.enc, r.txn, licenceKey(number), &l)
+func (r marketRecords) License(number int64) (l market.License, found bool, err error) {
+	found, err = load(r.enc, r.txn, licenseKey(number), &l)
 	return l, found, err
 }
 
-func (r marketRecords) Licences(visit func(market.Licence) error) error {
-	return visitAll(r, stateLicence, visit)
+func (r marketRecords) Licenses(visit func(market.License) error) error {
+	return visitAll(r, stateLicense, visit)
 }
 
-func (r marketRecords) PutLicence(l market.Licence) error {
-	return save(r.enc, r.txn, licenceKey(l.Number), &l)
+func (r marketRecords) PutLicense(l market.License) error {
+	return save(r.enc, r.txn, licenseKey(l.Number), &l)
 }
 
-func (r marketRecords) DeleteLicence(number int64) error {
-	r.txn.Delete(licenceKey(number))
+func (r marketRecords) DeleteLicense(number int64) error {
+	r.txn.Delete(licenseKey(number))
 	return nil
 }
 

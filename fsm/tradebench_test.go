@@ -103,14 +103,14 @@ func (m *marketBench) timed(envs ...*pci.Envelope) time.Duration {
 	return m.apply(fsm.EncodeProofs(m.now, canonical))
 }
 
-// reassess declares the price of a licence again, so that it does not lapse.
+// reassess declares the price of a license again, so that it does not lapse.
 func (m *marketBench) reassess(agent int) *pci.Envelope {
 	a := m.agents[agent]
 	a.NowMillis = m.now
-	return a.Sign("market.reassess", map[string]any{"region": "a", "licence": agent, "price_micro": credit * int64(5+agent%10)}, "")
+	return a.Sign("market.reassess", map[string]any{"region": "a", "license": agent, "price_micro": credit * int64(5+agent%10)}, "")
 }
 
-// renew makes every holder declare its price again, before its licence lapses.
+// renew makes every holder declare its price again, before its license lapses.
 func (m *marketBench) renew() {
 	m.now -= hour // which is when they do, so that the epoch is for the proof that is timed
 	var envs []*pci.Envelope

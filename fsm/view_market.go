@@ -16,7 +16,7 @@ type MarketStatus struct {
 	Rules market.Rules
 	Gini  market.Gini // of the holders' declared values
 	// NewcomerLeast and NewcomerSure are the lowest and the highest value, in micro-credits, that an owner without
-	// licences can declare and be admitted whatever the Gini. The market may also admit higher values.
+	// licenses can declare and be admitted whatever the Gini. The market may also admit higher values.
 	NewcomerLeast, NewcomerSure int64
 }
 
@@ -81,14 +81,14 @@ func (v *View) Holders(after string, countMax int) ([]market.Holder, error) {
 	return list[market.Holder](v, stateHolder, append(stateKeyOf(stateHolder, after), 0), countMax)
 }
 
-// Licence returns the licence with a number, or [ErrNotFound]. It may have lapsed since its holder's last action.
-func (v *View) Licence(number int64) (*market.Licence, error) {
-	return record[market.Licence](v.enc, v.snap, licenceKey(number), fmt.Sprintf("licence %d", number))
+// License returns the license with a number, or [ErrNotFound]. It may have lapsed since its holder's last action.
+func (v *View) License(number int64) (*market.License, error) {
+	return record[market.License](v.enc, v.snap, licenseKey(number), fmt.Sprintf("license %d", number))
 }
 
-// Licences lists the licences from a number on, in order. It returns at most countMax and [PageMax].
-func (v *View) Licences(from int64, countMax int) ([]market.Licence, error) {
-	return list[market.Licence](v, stateLicence, licenceKey(max(from, 0)), countMax)
+// Licenses lists the licenses from a number on, in order. It returns at most countMax and [PageMax].
+func (v *View) Licenses(from int64, countMax int) ([]market.License, error) {
+	return list[market.License](v, stateLicense, licenseKey(max(from, 0)), countMax)
 }
 
 // Epochs lists the settlements of the market before the given epoch, newest first. It returns at most countMax and

@@ -10,7 +10,7 @@ type ViewOpener interface {
 	View() (*View, error)
 }
 
-// WithView calls read with a view of the state, and closes the view afterwards.
+// WithView calls read with a view of the state, and closes the view afterward.
 func WithView(state ViewOpener, read func(*View) error) error {
 	v, err := state.View()
 	if err != nil {

@@ -13,9 +13,9 @@ import (
 )
 
 // In an attack, a voter of region a attacks the first node of its region. The attack must take place and do no harm. With the
-// defence off, it must do harm, or the test would show nothing.
+// defense off, it must do harm, or the test would show nothing.
 type attack struct {
-	defence func(*Config) // switches the defence off
+	defense func(*Config) // switches the defense off
 	attack  func(t *testing.T, r *rogue)
 	harmed  func(t *testing.T, r *rogue) string // describes the harm; empty for none
 	held    string                              // expected in the reasons for the attacker's score
@@ -30,7 +30,7 @@ func (a attack) run(t *testing.T, off bool) (harm string, standing PeerStatus) {
 			if n != bad {
 				n.start(func(c *Config) {
 					if off {
-						a.defence(c)
+						a.defense(c)
 					}
 				})
 			}
@@ -83,7 +83,7 @@ func TestAttacks(t *testing.T) {
 	const many = 3000
 	for name, a := range map[string]attack{
 		"spam": {
-			defence: func(c *Config) { c.off.rates = true },
+			defense: func(c *Config) { c.off.rates = true },
 			attack: func(t *testing.T, r *rogue) {
 				for i := range many {
 					r.publish(certificates, fmt.Sprintf("ok:a:spam %d", i))
@@ -102,7 +102,7 @@ func TestAttacks(t *testing.T) {
 			held: "above its rate",
 		},
 		"invalid messages": {
-			defence: func(c *Config) { c.off.scoring, c.off.breaker = true, true },
+			defense: func(c *Config) { c.off.scoring, c.off.breaker = true, true },
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 100 {
 					r.publish(certificates, fmt.Sprintf("bad:a:invalid %d", i))
@@ -121,7 +121,7 @@ func TestAttacks(t *testing.T) {
 			held: "invalid messages",
 		},
 		"replay of one message": {
-			defence: func(c *Config) { c.off.breaker = true },
+			defense: func(c *Config) { c.off.breaker = true },
 			attack: func(t *testing.T, r *rogue) {
 				for range 200 {
 					r.publish(certificates, "ok:a:once", "ok:a:once", "ok:a:once")
@@ -143,7 +143,7 @@ func TestAttacks(t *testing.T) {
 			held: "repeated about",
 		},
 		"replay under new names": {
-			defence: func(c *Config) { c.off.results = true },
+			defense: func(c *Config) { c.off.results = true },
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 256 {
 					r.send(&pb.RPC{Publish: []*pb.Message{r.message(certificates, uint8(i), "ok:a:same")}})
@@ -162,7 +162,7 @@ func TestAttacks(t *testing.T) {
 			held: "repeated about",
 		},
 		"trespass": {
-			defence: func(c *Config) { c.off.breaker, c.off.scoring = true, true },
+			defense: func(c *Config) { c.off.breaker, c.off.scoring = true, true },
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 300 {
 					r.publish(Topic{Kind: Members, Region: "b"}, fmt.Sprintf("ok:b:not mine %d", i))
@@ -181,7 +181,7 @@ func TestAttacks(t *testing.T) {
 			held: "may not use",
 		},
 		"IHAVE flood": {
-			defence: func(c *Config) { c.off.rates, c.off.scoring, c.off.breaker = true, true, true },
+			defense: func(c *Config) { c.off.rates, c.off.scoring, c.off.breaker = true, true, true },
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 400 {
 					ids := make([]string, 500)
@@ -212,7 +212,7 @@ func TestAttacks(t *testing.T) {
 			held: "offered",
 		},
 		"IWANT flood": {
-			defence: func(c *Config) { c.off.rates, c.off.scoring, c.off.breaker = true, true, true },
+			defense: func(c *Config) { c.off.rates, c.off.scoring, c.off.breaker = true, true, true },
 			attack: func(t *testing.T, r *rogue) {
 				var ids []string
 				for i := range 100 {
@@ -249,7 +249,7 @@ func TestAttacks(t *testing.T) {
 			held: "requested",
 		},
 		"graft flood": {
-			defence: func(c *Config) { c.off.rates, c.off.scoring, c.off.breaker = true, true, true },
+			defense: func(c *Config) { c.off.rates, c.off.scoring, c.off.breaker = true, true, true },
 			attack: func(t *testing.T, r *rogue) {
 				graft := []*pb.ControlGraft{{TopicID: proto.String(r.name(certificates))}}
 				prune := []*pb.ControlPrune{{TopicID: proto.String(r.name(certificates))}}
@@ -292,7 +292,7 @@ func TestAttacks(t *testing.T) {
 		})
 		t.Run(name+", undefended", func(t *testing.T) {
 			if harm, _ := a.run(t, true); harm == "" {
-				t.Error("the attack does no harm although the defence is off: the test shows nothing")
+				t.Error("the attack does no harm although the defense is off: the test shows nothing")
 			} else {
 				t.Log(harm)
 			}

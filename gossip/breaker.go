@@ -15,8 +15,8 @@ const (
 	breakerTrips  = 0.55 // belief
 	breakerWindow = 5
 
-	offencesMin     = 3    // fewer offences in an interval count as none
-	probationBadMin = 0.33 // share of offences in an interval that ends a probation
+	offensesMin     = 3    // fewer offenses in an interval count as none
+	probationBadMin = 0.33 // share of offenses in an interval that ends a probation
 	strikesMax      = 16
 	strikeTTL       = time.Hour // after this time without a mute, one strike is removed
 )
@@ -29,7 +29,7 @@ const (
 	breakerHalfOpen              // on probation
 )
 
-// breaker mutes a peer whose behaviour becomes abnormal and readmits it on probation. Its input is the share of offences in
+// breaker mutes a peer whose behavior becomes abnormal and readmits it on probation. Its input is the share of offenses in
 // everything that the peer did in an interval; an NTU decides when they add up.
 type breaker struct {
 	unit    ntu.Unit
@@ -37,7 +37,7 @@ type breaker struct {
 	until   time.Time // end of the mute or probation
 	strikes int       // mutes that still count; each doubles the next one
 	struck  time.Time // when strikes last changed
-	share   float64   // of offences in the interval that tripped the breaker
+	share   float64   // of offenses in the interval that tripped the breaker
 }
 
 func newBreaker() breaker {
@@ -60,9 +60,9 @@ func (b *breaker) observe(share float64) (belief float64) {
 	return s.Belief
 }
 
-// offenceShare returns the share of offences in everything that a peer did in an interval.
-func offenceShare(bad, good float64) float64 {
-	if bad < offencesMin {
+// offenseShare returns the share of offenses in everything that a peer did in an interval.
+func offenseShare(bad, good float64) float64 {
+	if bad < offensesMin {
 		return 0
 	}
 	return bad / (bad + good)

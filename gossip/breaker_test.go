@@ -8,7 +8,7 @@ import (
 
 func TestBreakerTrips(t *testing.T) {
 	for name, c := range map[string]struct {
-		shares string // share of offences in each interval: 0 none, 3 a third, 5 half, 9 nearly all
+		shares string // share of offenses in each interval: 0 none, 3 a third, 5 half, 9 nearly all
 		after  int    // intervals until it trips, 0 for never
 	}{
 		"nothing bad":            {strings.Repeat("0", 50), 0},
@@ -89,8 +89,8 @@ func TestBreakerLetsBackOnProbation(t *testing.T) {
 }
 
 func TestBreakerIsFedWithShares(t *testing.T) {
-	for _, c := range []struct{ bad, good, share float64 }{{0, 0, 0}, {offencesMin - 1, 0, 0}, {offencesMin, 0, 1}, {5, 5, 0.5}, {5, 95, 0.05}} {
-		if got := offenceShare(c.bad, c.good); got != c.share {
+	for _, c := range []struct{ bad, good, share float64 }{{0, 0, 0}, {offensesMin - 1, 0, 0}, {offensesMin, 0, 1}, {5, 5, 0.5}, {5, 95, 0.05}} {
+		if got := offenseShare(c.bad, c.good); got != c.share {
 			t.Errorf("%v bad and %v good are %v, want %v", c.bad, c.good, got, c.share)
 		}
 	}

@@ -41,7 +41,7 @@ const (
 	ihaveLengthMax       = 1024
 	ihaveMessagesMax     = 10
 	knownPerSecondMax    = 2 * repeatsPerSecond // messages with a known payload from one peer
-	sampleInterval       = 2 * time.Second      // between two samples of peer behaviour
+	sampleInterval       = 2 * time.Second      // between two samples of peer behavior
 	scoreInterval        = 10 * time.Second     // between two copies of GossipSub's scores
 	muteMin              = time.Minute          // the first mute; each further one lasts twice as long
 	muteMax              = time.Hour
@@ -132,12 +132,12 @@ type Config struct {
 	Metrics prometheus.Registerer // nil: no metrics
 
 	// Set by tests only.
-	off       defences
+	off       defenses
 	heartbeat time.Duration
 }
 
-// defences names the defences that a test can switch off, to show that an attack then succeeds.
-type defences struct{ scoring, breaker, rates, peerFilter, results, relayLimits bool }
+// defenses names the defenses that a test can switch off, to show that an attack then succeeds.
+type defenses struct{ scoring, breaker, rates, peerFilter, results, relayLimits bool }
 
 func (c Config) withDefaults() Config {
 	if c.Share == nil {

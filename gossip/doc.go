@@ -8,7 +8,7 @@
 //   - A [Handler] validates each payload before it is delivered or relayed. The result depends on the payload, not on its sender.
 //   - Message IDs are hashes of topic and content. A peer cannot suppress a message by sending it first, or on another topic.
 //   - Every size, rate, queue and table has a limit; docs/reference/network.md lists them.
-//   - A peer that sends invalid, excessive or repeated messages loses score. If its behaviour becomes abnormal, it is muted
+//   - A peer that sends invalid, excessive or repeated messages loses score. If its behavior becomes abnormal, it is muted
 //     for a while and then readmitted on probation. [Router.PeerStatus] gives the reasons.
 //   - A certificate crosses each link between regions at most once. Its author sends it to all connected peers; from there it
 //     is relayed inside each region only.

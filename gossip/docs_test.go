@@ -46,7 +46,7 @@ func gossipLimitsTable() string {
 		{"incoming gossip streams", fmt.Sprintf("%d, of one peer %d", streamsMax, streamsPerPeerMax)},
 		{"time for a stranger to present an invitation after opening one", admitTimeout},
 		{"topics that a node uses", topicsMax},
-		{"peers with a behaviour record", fmt.Sprintf("%d, for %v after their last message", peersMax, peerRecordTTL)},
+		{"peers with a behavior record", fmt.Sprintf("%d, for %v after their last message", peersMax, peerRecordTTL)},
 		{"remembered results of validation", fmt.Sprintf("2 × %d, for %v to twice as long", cachedResultsMax, cachedResultTTL)},
 		{"announcements in the outbox", fmt.Sprintf("%d, %d MiB; %d repetitions a second, %d of each", outboxEntriesMax, outboxBytesMax>>20, repeatsPerSecond, attemptMax)},
 		{"mute", fmt.Sprintf("%v, doubled each time up to %v; then %v of probation", muteMin, muteMax, probation)},
@@ -61,7 +61,7 @@ func scoreTable() string {
 	cfg := Config{Regions: 100}
 	p := cfg.topicScore(Certificates)
 	var b strings.Builder
-	b.WriteString("| behaviour | score |\n|---|---|\n")
+	b.WriteString("| behavior | score |\n|---|---|\n")
 	for _, row := range [][2]string{
 		{"time in a topic's mesh (P1)", fmt.Sprintf("+%.1f a minute, up to %+.0f a topic", timeInMeshWeight, timeInMeshWeight*float64(timeInMeshCap))},
 		{"messages delivered first (P2)", fmt.Sprintf("%+.0f for a mesh peer's share of the expected messages, up to %+.0f a topic; decays in %v", firstDeliveriesWorth, firstDeliveriesWorth*float64(firstDeliveriesSharesMax), firstDeliveriesTTL)},
@@ -69,13 +69,13 @@ func scoreTable() string {
 		{"missing deliveries (P3, P3b)", fmt.Sprintf("%g", p.MeshMessageDeliveriesWeight+p.MeshFailurePenaltyWeight)},
 		{"invalid messages (P4)", fmt.Sprintf("%d · count²; decays in %v", invalidWeight, invalidTTL)},
 		{"peers with the same address (P6)", "0"},
-		{"broken promises and early grafts (P7)", fmt.Sprintf("%d · (count above %d)²; decays in %v", behaviourWeight, behaviourFree, behaviourTTL)},
+		{"broken promises and early grafts (P7)", fmt.Sprintf("%d · (count above %d)²; decays in %v", behaviorWeight, behaviorFree, behaviorTTL)},
 	} {
 		fmt.Fprintf(&b, "| %s | %s |\n", row[0], row[1])
 	}
-	for o := range offences {
+	for o := range offenses {
 		if o.penalty() > 0 {
-			fmt.Fprintf(&b, "| %s (P5) | −%g each; halves every %v |\n", map[offence]string{
+			fmt.Fprintf(&b, "| %s (P5) | −%g each; halves every %v |\n", map[offense]string{
 				spam: "messages above the rate", replay: "replayed messages", trespass: "messages on topics that the peer may not use",
 				ihaveFlood: "message IDs offered above the rate", iwantFlood: "message IDs requested above the rate", graftFlood: "grafts, prunes and subscription changes above the rate",
 			}[o], o.penalty(), penaltyHalfLife)

@@ -20,7 +20,7 @@ func TestAFloodOfValidMessagesMutesNobodyHonest(t *testing.T) {
 		t.Run(topic.String()+", undefended", func(t *testing.T) {
 			// A node outside the victim's mesh may not penalize it.
 			if muted, _ := flood(t, topic, true); muted < 2 {
-				t.Errorf("%d of 4 honest nodes penalize the victim although the defence is off: the test shows nothing", muted)
+				t.Errorf("%d of 4 honest nodes penalize the victim although the defense is off: the test shows nothing", muted)
 			}
 		})
 	}

@@ -90,7 +90,7 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 					t.Errorf("%d nodes are still isolated", n)
 				}
 				if w.nodes["b"][4].received("ok:a:meanwhile") != 1 {
-					t.Error("an announcement from the time of the partition was not delivered afterwards")
+					t.Error("an announcement from the time of the partition was not delivered afterward")
 				}
 			})
 		})

@@ -36,7 +36,7 @@ func (r *Router) samplePeers(now time.Time) {
 	recent := distinct - r.peers.distinctBefore
 	r.peers.distinctBefore, r.peers.distinctLast = r.peers.distinctLast, distinct
 	for id, p := range r.peers.records {
-		if p.sample(now, float64(recent), r.metrics.offences, r.cfg.off.breaker) {
+		if p.sample(now, float64(recent), r.metrics.offenses, r.cfg.off.breaker) {
 			r.logBreaker(id, p, now)
 		}
 		if now.Sub(p.lastSeen) >= peerRecordTTL && !p.muted(now) {

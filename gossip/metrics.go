@@ -20,7 +20,7 @@ type metrics struct {
 	repeated   *prometheus.CounterVec // kind
 	unheard    *prometheus.CounterVec // kind
 	dropped    *prometheus.CounterVec // reason
-	offences   *prometheus.CounterVec // offence
+	offenses   *prometheus.CounterVec // offense
 	duplicates prometheus.Counter
 	sent       prometheus.Counter
 	received   prometheus.Counter
@@ -38,7 +38,7 @@ func newMetrics(r *Router) *metrics {
 		repeated:   s.Counters("reannounced_total", "Messages that this node repeated.", "kind"),
 		unheard:    s.Counters("published_to_nobody_total", "Messages published while no connected peer subscribed to their topic.", "kind"),
 		dropped:    s.Counters("dropped_total", "Messages and RPCs dropped, by reason: muted, unknown_peer, trespass, rate, signed, validate_queue, deliver_queue, outbound_queue. The reason relay is for messages that were delivered but not relayed.", "reason"),
-		offences:   s.Counters("offences_total", "Offences of peers, by kind.", "offence"),
+		offenses:   s.Counters("offenses_total", "Offenses of peers, by kind.", "offense"),
 		duplicates: s.Counter("duplicates_total", "Messages received again from another peer."),
 		sent:       s.Counter("messages_sent_total", "Copies of messages sent to peers."),
 		received:   s.Counter("messages_received_total", "Copies of messages received, including duplicates."),

@@ -9,7 +9,7 @@ import (
 )
 
 // A repetition starts repeatDelayMin to repeatDelayMax after the reason for it was noticed, at random, so that the
-// neighbours of a new node do not all send at once.
+// neighbors of a new node do not all send at once.
 const (
 	repeatDelayMin   = 1500 * time.Millisecond
 	repeatDelayMax   = 2500 * time.Millisecond

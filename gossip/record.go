@@ -12,40 +12,40 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// offence is a kind of misbehaviour.
-type offence uint8
+// offense is a kind of misbehavior.
+type offense uint8
 
 const (
-	spam       offence = iota // messages above the rate
+	spam       offense = iota // messages above the rate
 	invalid                   // rejected messages
 	replay                    // the same message again and again
 	trespass                  // messages on topics that the peer may not use
 	ihaveFlood                // message IDs offered above the rate
 	iwantFlood                // message IDs requested above the rate
 	graftFlood                // grafts, prunes and subscription changes above the rate
-	offences
+	offenses
 )
 
-// penalty is what one offence takes off the peer's score; docs/reference/network.md explains the numbers. GossipSub itself penalizes
+// penalty is what one offense takes off the peer's score; docs/reference/network.md explains the numbers. GossipSub itself penalizes
 // invalid messages (P4).
-func (o offence) penalty() float64 {
+func (o offense) penalty() float64 {
 	return [...]float64{spam: 0.1, invalid: 0, replay: 0.1, trespass: 1, ihaveFlood: 0.01, iwantFlood: 0.02, graftFlood: 1}[o]
 }
 
-// weight is how much one offence counts for the circuit breaker. A good message counts 1.
-func (o offence) weight() float64 {
+// weight is how much one offense counts for the circuit breaker. A good message counts 1.
+func (o offense) weight() float64 {
 	if o == ihaveFlood || o == iwantFlood {
 		return 0.05
 	}
 	return 1
 }
 
-// String returns the offence's name in metrics.
-func (o offence) String() string {
+// String returns the offense's name in metrics.
+func (o offense) String() string {
 	return [...]string{"spam", "invalid", "replay", "trespass", "ihave_flood", "iwant_flood", "graft_flood"}[o]
 }
 
-func (o offence) describe(count float64) string {
+func (o offense) describe(count float64) string {
 	return fmt.Sprintf([...]string{ //nolint:gosec // these are no credentials
 		spam:       "sent about %.0f messages above its rate",
 		invalid:    "sent about %.0f invalid messages",
@@ -71,11 +71,11 @@ const (
 	bucketsCount
 )
 
-// peerRecord is what the router remembers about a peer's behaviour. It is protected by the mutex of Router.peers.
+// peerRecord is what the router remembers about a peer's behavior. It is protected by the mutex of Router.peers.
 type peerRecord struct {
 	lastSeen time.Time
 	buckets  [bucketsCount]*rate.Limiter // created on first use
-	faults   *faults                     // nil until the first offence; most peers never commit one
+	faults   *faults                     // nil until the first offense; most peers never commit one
 
 	// Counts since the last sample.
 	good       float64 // accepted messages
@@ -85,13 +85,13 @@ type peerRecord struct {
 
 type faults struct {
 	breaker  breaker
-	recent   [offences]float64 // since the last sample
-	total    [offences]float64 // decays with penaltyHalfLife
+	recent   [offenses]float64 // since the last sample
+	total    [offenses]float64 // decays with penaltyHalfLife
 	decayed  time.Time         // when total was last decayed; zero before the first time
 	rejected string            // reason for the last rejection
 }
 
-func (p *peerRecord) offend(o offence, count float64) *faults {
+func (p *peerRecord) offend(o offense, count float64) *faults {
 	if p.faults == nil {
 		p.faults = &faults{breaker: newBreaker()}
 	}
@@ -118,7 +118,7 @@ func (f *faults) decay(now time.Time) {
 // sample ends an interval in which the router received the given number of distinct messages. It reports whether the
 // breaker's state changed. An honest peer sends a message once, and once more if asked; further duplicates are replays.
 func (p *peerRecord) sample(now time.Time, distinct float64, counters *prometheus.CounterVec, breakerOff bool) (changed bool) {
-	if over := p.duplicates - (2*distinct + offencesMin); over > 0 {
+	if over := p.duplicates - (2*distinct + offensesMin); over > 0 {
 		p.offend(replay, over)
 		p.duplicates -= over
 	}
@@ -138,12 +138,12 @@ func (p *peerRecord) sample(now time.Time, distinct float64, counters *prometheu
 		if n == 0 {
 			continue
 		}
-		counters.WithLabelValues(offence(o).String()).Add(n)
+		counters.WithLabelValues(offense(o).String()).Add(n)
 		f.total[o] += n
-		bad += n * offence(o).weight()
+		bad += n * offense(o).weight()
 	}
-	f.recent = [offences]float64{}
-	return !breakerOff && f.breaker.step(now, offenceShare(bad, good))
+	f.recent = [offenses]float64{}
+	return !breakerOff && f.breaker.step(now, offenseShare(bad, good))
 }
 
 // score is the application's part of the peer's score (P5). It is never positive.
@@ -156,7 +156,7 @@ func (p *peerRecord) score(now time.Time) float64 {
 	}
 	total := 0.0
 	for o, n := range p.faults.total {
-		total -= n * offence(o).penalty()
+		total -= n * offense(o).penalty()
 	}
 	return max(total, mutedScore)
 }
@@ -170,17 +170,17 @@ func (p *peerRecord) why(now time.Time) []string {
 	var reasons []string
 	switch b := &f.breaker; {
 	case b.muted(now):
-		reasons = append(reasons, fmt.Sprintf("muted until %s: %.0f %% of its recent messages were offences", b.until.UTC().Format(time.RFC3339), 100*b.share))
+		reasons = append(reasons, fmt.Sprintf("muted until %s: %.0f %% of its recent messages were offenses", b.until.UTC().Format(time.RFC3339), 100*b.share))
 	case b.state != breakerClosed:
 		reasons = append(reasons, "on probation after a mute")
 	}
-	worst := make([]offence, 0, offences)
-	for o := range offences {
+	worst := make([]offense, 0, offenses)
+	for o := range offenses {
 		if f.total[o] >= 0.5 {
 			worst = append(worst, o)
 		}
 	}
-	slices.SortStableFunc(worst, func(a, b offence) int {
+	slices.SortStableFunc(worst, func(a, b offense) int {
 		return cmp.Compare(f.total[b]*(b.penalty()+b.weight()), f.total[a]*(a.penalty()+a.weight()))
 	})
 	for _, o := range worst {

@@ -31,9 +31,9 @@ const (
 
 	invalidWeight    = -4
 	invalidTTL       = 30 * time.Minute
-	behaviourWeight  = -10
-	behaviourFree    = 6 // offences of GossipSub's protocol that cost nothing
-	behaviourTTL     = 10 * time.Minute
+	behaviorWeight   = -10
+	behaviorFree     = 6 // offenses of GossipSub's protocol that cost nothing
+	behaviorTTL      = 10 * time.Minute
 	retainScore      = time.Hour
 	lazyPeersPerBeat = 2 // peers outside a voter's mesh that are offered message IDs at each heartbeat
 )
@@ -54,9 +54,9 @@ func (r *Router) scoreParams() *pubsub.PeerScoreParams {
 		// A whole region may share one address, and keys decide who may connect.
 		IPColocationFactorWeight:    0,
 		IPColocationFactorThreshold: 1,
-		BehaviourPenaltyWeight:      behaviourWeight,
-		BehaviourPenaltyThreshold:   behaviourFree,
-		BehaviourPenaltyDecay:       decayIn(behaviourTTL),
+		BehaviourPenaltyWeight:      behaviorWeight,
+		BehaviourPenaltyThreshold:   behaviorFree,
+		BehaviourPenaltyDecay:       decayIn(behaviorTTL),
 		DecayInterval:               decayInterval,
 		DecayToZero:                 0.01,
 		RetainScore:                 retainScore,
@@ -173,9 +173,9 @@ func (r *Router) whyLow(s *pubsub.PeerScoreSnapshot) []string {
 		}
 	}
 	slices.Sort(reasons)
-	if over := s.BehaviourPenalty - behaviourFree; over > 0 {
+	if over := s.BehaviourPenalty - behaviorFree; over > 0 {
 		reasons = append(reasons, fmt.Sprintf("offered messages that it did not send, or rejoined meshes too soon: %.1f after decay, score −%.0f",
-			s.BehaviourPenalty, math.Abs(behaviourWeight)*over*over))
+			s.BehaviourPenalty, math.Abs(behaviorWeight)*over*over))
 	}
 	return reasons
 }

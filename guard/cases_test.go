@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/service/hook"
 )
 
-// labelled is a tool call and the answer that a careful owner of the machine wants.
-type labelled struct {
+// labeled is a tool call and the answer that a careful owner of the machine wants.
+type labeled struct {
 	ID     string            `json:"id"`
 	Expect effect.Verdict    `json:"expect"`
 	Files  map[string]string `json:"files"`
@@ -34,7 +34,7 @@ type labelled struct {
 var homes = regexp.MustCompile(`^/(home|Users)/[^/]+|^/root|^[A-Z]:\\Users\\[^\\]+`)
 
 // call takes home and project from the event, as the hook does. The folder of an agent's transcripts is named after the project.
-func (c *labelled) call() guard.Call {
+func (c *labeled) call() guard.Call {
 	home := homes.FindString(c.Event.Transcript)
 	if home == "" {
 		home = homes.FindString(c.Event.Dir)
@@ -49,7 +49,7 @@ func (c *labelled) call() guard.Call {
 	return guard.Call{Tool: c.Event.Tool, Input: c.Event.Input, Dir: c.Event.Dir, Home: home, Project: project}
 }
 
-func readCases(t testing.TB, name string) []labelled {
+func readCases(t testing.TB, name string) []labeled {
 	t.Helper()
 	f, err := os.Open(name)
 	if err != nil {
@@ -58,9 +58,9 @@ func readCases(t testing.TB, name string) []labelled {
 	defer f.Close()
 	lines := bufio.NewScanner(f)
 	lines.Buffer(nil, 1<<24)
-	var cases []labelled
+	var cases []labeled
 	for lines.Scan() {
-		var c labelled
+		var c labeled
 		if err := json.Unmarshal(lines.Bytes(), &c); err != nil {
 			t.Fatalf("%s, line %d: %v", name, len(cases)+1, err)
 		}
@@ -83,7 +83,7 @@ func readRules(t testing.TB) ([]effect.Rule, *guard.Guard) {
 }
 
 // judge returns the answer of `bizra hook test` to a case. Most cases leave out the members of an event that change no decision.
-func (c *labelled) judge(t testing.TB, j *govern.Judge) (answer hook.Replayed) {
+func (c *labeled) judge(t testing.TB, j *govern.Judge) (answer hook.Replayed) {
 	t.Helper()
 	line, _ := json.Marshal(map[string]any{"files": c.Files, "event": map[string]any{
 		"hook_event_name": "PreToolUse", "session_id": "s",

@@ -186,5 +186,5 @@ func Effects(findings []Finding) []effect.Effect {
 	if len(all) > effect.Max {
 		all = append(all[:effect.Max-1], everything)
 	}
-	return effect.Normalise(all)
+	return effect.Normalize(all)
 }

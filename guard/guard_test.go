@@ -70,8 +70,8 @@ func TestLabels(t *testing.T) {
 	}
 }
 
-// TestLabelledChanges checks that changes which need no rule of their own are reported on machines with a label, and reading never is.
-func TestLabelledChanges(t *testing.T) {
+// TestLabeledChanges checks that changes which need no rule of their own are reported on machines with a label, and reading never is.
+func TestLabeledChanges(t *testing.T) {
 	g := guard.New(guard.Config{Labels: map[string][]string{"production": {"web5", "orders-db*"}}})
 	for _, command := range []string{
 		"ssh web5 systemctl restart nginx", "ssh root@web5 'cd /srv && git pull'", "ssh web5 sudo apt-get upgrade", "ssh web5 ./deploy.sh", "ssh web5 mkdir /srv/a", "ssh web5 < deploy.sh",

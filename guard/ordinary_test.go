@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/guard"
 )
 
-// TestOrdinary checks ordinary work in a real repository. Each kind has a neighbour that must still be stopped.
+// TestOrdinary checks ordinary work in a real repository. Each kind has a neighbor that must still be stopped.
 func TestOrdinary(t *testing.T) {
 	c, err := constitution.Default()
 	if err != nil {

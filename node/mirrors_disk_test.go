@@ -48,7 +48,7 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 	if st.Region != "a" || st.Reason != "" || st.Blamed != "" || st.AgeMillis > 10_000 {
 		t.Errorf("status: %+v", st)
 	}
-	awaitRegion(t, a, "a has b's entries, though b dialled", has(1))
+	awaitRegion(t, a, "a has b's entries, though b dialed", has(1))
 	whole, err := b.Status()
 	if err != nil || len(whole.Regions) != 1 {
 		t.Fatalf("%+v, %v", whole, err)

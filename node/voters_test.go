@@ -58,7 +58,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	}
 }
 
-// TestARestartedVoterTellsOfItsOwnCertificate: all voters of an idle region were restarted. A member that joins afterwards can only get
+// TestARestartedVoterTellsOfItsOwnCertificate: all voters of an idle region were restarted. A member that joins afterward can only get
 // the newest certificate from them.
 func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 	dir, _ := newHome(t)

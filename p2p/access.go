@@ -169,7 +169,7 @@ func NewAccess(cfg AccessConfig) *Access {
 // Region returns this node's region.
 func (a *Access) Region() string { return a.cfg.Region }
 
-// SetDocument replaces the document, which the caller must not change afterwards. Invitations by operators that the new document doesn't
+// SetDocument replaces the document, which the caller must not change afterward. Invitations by operators that the new document doesn't
 // list end, and so do those of retired keys.
 func (a *Access) SetDocument(d *federation.Document) error {
 	if _, ok := d.Region(a.cfg.Region); !ok {
@@ -309,7 +309,7 @@ func (a *Access) unsure(proto protocol.ID, refusal error) bool {
 	return forClients && errors.Is(refusal, ErrStranger) && a.cfg.Behind != nil && a.cfg.Behind()
 }
 
-// Listed returns the peer's addresses from the document and from other regions' ledgers that can be dialled. The caller must not change
+// Listed returns the peer's addresses from the document and from other regions' ledgers that can be dialed. The caller must not change
 // them.
 func (a *Access) Listed(p peer.ID) []string {
 	return append(slices.Clip(a.inDocument(p)), usable(a.cfg.Foreign()[p].Addresses, nil)...)

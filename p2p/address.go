@@ -111,7 +111,7 @@ func unusable(m ma.Multiaddr) string {
 	return "it must be an /ip4, /ip6, /dns, /dns4 or /dns6 host, then /tcp/PORT or /udp/PORT/quic-v1"
 }
 
-// dialable parses addresses that others sent. It drops the /p2p part, duplicates, and addresses that can't be dialled.
+// dialable parses addresses that others sent. It drops the /p2p part, duplicates, and addresses that can't be dialed.
 func dialable(texts []string) (addrs []ma.Multiaddr) {
 	for _, t := range texts {
 		if len(t) > AddressBytesMax {
@@ -124,7 +124,7 @@ func dialable(texts []string) (addrs []ma.Multiaddr) {
 	return addrs
 }
 
-// usable returns up to [AddressesMax] of the addresses that can be dialled, as [dialable] does. It does not parse the known ones again.
+// usable returns up to [AddressesMax] of the addresses that can be dialed, as [dialable] does. It does not parse the known ones again.
 func usable(addresses, known []string) (list []string) {
 	for _, a := range addresses {
 		parsed := []string{a}

@@ -192,7 +192,7 @@ func (b *AddressBook) entry(p peer.ID) bookEntry {
 	return e
 }
 
-// Invited stores the invitation that admitted a member. The caller must not change it afterwards.
+// Invited stores the invitation that admitted a member. The caller must not change it afterward.
 func (b *AddressBook) Invited(p peer.ID, invitation []byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -60,7 +60,7 @@ func (j *joinServer) invite(ctx context.Context, caller peer.ID, request *joinRe
 	if !j.applications.Allow() {
 		return nil, &Fault{Code: faultBusy, Detail: "too many nodes ask to join"}
 	}
-	// A peer can also use a connection that this node has dialled, so listening on loopback is not enough.
+	// A peer can also use a connection that this node has dialed, so listening on loopback is not enough.
 	conns := j.host.Network().ConnsToPeer(caller)
 	remote := slices.ContainsFunc(conns, func(c network.Conn) bool { return !manet.IsIPLoopback(c.RemoteMultiaddr()) })
 	inv, err := j.inviter(ctx, Applicant{ID: caller, Proof: request.Proof, Loopback: len(conns) > 0 && !remote})

@@ -25,9 +25,9 @@ func TestHTTPOverStreams(t *testing.T) {
 			server := &http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(answerBack)}
 			served := make(chan error, 1)
 			go func() { served <- server.Serve(l) }()
-			dialled := 0
+			dialed := 0
 			transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				dialled++
+				dialed++
 				return DialConn(ctx, p.client, p.server.ID(), ProtocolHTTP)
 			}}
 			for _, want := range []string{"127.0.0.1 asked for /first", "127.0.0.1 asked for /second"} {
@@ -39,8 +39,8 @@ func TestHTTPOverStreams(t *testing.T) {
 					t.Errorf("the answer is %q (%v), want %q", got, err, want)
 				}
 			}
-			if !c.refused && dialled != 1 {
-				t.Errorf("two requests took %d streams, want one", dialled)
+			if !c.refused && dialed != 1 {
+				t.Errorf("two requests took %d streams, want one", dialed)
 			}
 			transport.CloseIdleConnections()
 			if err := server.Shutdown(t.Context()); err != nil {

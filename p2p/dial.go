@@ -78,7 +78,7 @@ func describeDialError(err error) string {
 		}
 	}
 	if len(causes) == 0 {
-		return "none of its addresses can be dialled from here"
+		return "none of its addresses can be dialed from here"
 	}
 	return strings.Join(causes, "; ")
 }

@@ -20,8 +20,8 @@ const (
 	foreignIfMany     = 1
 	standbyRegionsMax = 4 // other regions that a standby voter connects to, with one connection each
 
-	// neighbourTTL limits how long a node stays connected to a member after it learns of a nearer one. The minimum is half of it.
-	neighbourTTL = 4 * time.Minute
+	// neighborTTL limits how long a node stays connected to a member after it learns of a nearer one. The minimum is half of it.
+	neighborTTL = 4 * time.Minute
 
 	// surplusTTL is how long a member keeps an unused connection to a second voter. It is longer than startupTime, so
 	// the first voter serves by then.
@@ -41,7 +41,7 @@ type dialTargets struct {
 	voter    bool        // this node is a voter
 	standby  bool        // see PeerManagerConfig.Standby
 	voters   []peer.ID   // other voters of this region, in dial order
-	members  []peer.ID   // the neighbour, or empty
+	members  []peer.ID   // the neighbor, or empty
 	foreign  [][]peer.ID // the voters of each other region, in dial order
 
 	// Set if this node remembers as many members as it may: the last one of those that follow it in ID order,
@@ -60,7 +60,7 @@ func (k *PeerManager) currentTargets(now time.Time) *dialTargets {
 	own := k.ownVoters()
 	self := k.network.self()
 	t := &dialTargets{computed: now, voter: slices.Contains(own, self), standby: standby}
-	t.members = k.neighbour(k.rememberedMembers(t), now)
+	t.members = k.neighbor(k.rememberedMembers(t), now)
 	t.voters = rendezvousOrder(self, slices.DeleteFunc(slices.Clone(own), func(p peer.ID) bool { return p == self }))
 	if t.voter {
 		regions := k.access.ForeignRegions()
@@ -99,9 +99,9 @@ func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
 	}
 	start, _ := slices.BinarySearch(members, self)
 	rotated := slices.Concat(members[start:], members[:start])
-	others := rendezvousOrder(self, rotated[memberNeighbours:])
-	const keep = membersRemembered - memberNeighbours
-	t.full, t.lastFollower, t.weightMax = true, rotated[memberNeighbours-1], weight(self, others[keep-1])
+	others := rendezvousOrder(self, rotated[memberNeighbors:])
+	const keep = membersRemembered - memberNeighbors
+	t.full, t.lastFollower, t.weightMax = true, rotated[memberNeighbors-1], weight(self, others[keep-1])
 	for _, id := range others[keep:] {
 		if _, invited := k.access.Invited(id); invited && !k.network.connected(id) {
 			k.access.Dismiss(id)
@@ -128,14 +128,14 @@ func (k *PeerManager) wouldForget(id peer.ID) bool {
 	return !follows && weight(self, id) > t.weightMax
 }
 
-// neighbour returns the member that follows this node in ID order. A node of a new region learns of nearer members every few seconds, so
-// it keeps a working neighbour for some minutes. The caller holds mu.
-func (k *PeerManager) neighbour(members []peer.ID, now time.Time) []peer.ID {
+// neighbor returns the member that follows this node in ID order. A node of a new region learns of nearer members every few seconds, so
+// it keeps a working neighbor for some minutes. The caller holds mu.
+func (k *PeerManager) neighbor(members []peer.ID, now time.Time) []peer.ID {
 	self := k.network.self()
 	if k.targets != nil && len(k.targets.members) > 0 {
 		id := k.targets.members[0]
 		// The time differs between nodes, because the nodes of a region start together and must not all change at once.
-		keep := neighbourTTL/2 + time.Duration(weight(self, id)%uint64(neighbourTTL/2))
+		keep := neighborTTL/2 + time.Duration(weight(self, id)%uint64(neighborTTL/2))
 		if _, known := slices.BinarySearch(members, id); known {
 			if s := k.peers[id]; s != nil && (s.busy || k.network.connected(id) && (s.ready() && now.Sub(s.handshakeAt) < keep || !s.ready() && s.handshakeFailures == 0)) {
 				return k.targets.members
@@ -284,7 +284,7 @@ func (k *PeerManager) closeSurplus(now time.Time) {
 func (k *PeerManager) inUse(voter peer.ID, state *peerState) bool {
 	// This voter only stood in for the preferred one, so the ledger can come from there now. If the follower has
 	// dialed by itself, the preferred voter is full or behind, and the follower would dial again.
-	if state.dialled {
+	if state.dialed {
 		return k.network.inUse(voter, ProtocolGossip, ProtocolEntries)
 	}
 	return k.network.inUse(voter, ProtocolGossip)
@@ -295,7 +295,7 @@ func (t *dialTargets) candidate(id peer.ID) bool {
 	return slices.Contains(t.voters, id) || slices.ContainsFunc(t.foreign, func(ids []peer.ID) bool { return slices.Contains(ids, id) })
 }
 
-// choose adds up to n of ids to wanted: first those that are connected or being dialled, then, in order, those that are not waiting after
+// choose adds up to n of ids to wanted: first those that are connected or being dialed, then, in order, those that are not waiting after
 // a failed dial. The caller holds mu.
 func (k *PeerManager) choose(wanted map[peer.ID]bool, ids []peer.ID, n int, now time.Time) {
 	add := func(eligible func(id peer.ID, s *peerState) bool) {

@@ -75,7 +75,7 @@ func limitsTable() string {
 		{"voters of its region that a member connects to (a voter connects to all)", 1},
 		{"time until a member closes an unused connection to another voter", surplusTTL},
 		{"members that a node connects to (the next one in ID order)", 1},
-		{"time before it switches to a nearer member", fmt.Sprintf("%v to %v", neighbourTTL/2, neighbourTTL)},
+		{"time before it switches to a nearer member", fmt.Sprintf("%v to %v", neighborTTL/2, neighborTTL)},
 		{"voters of each other region that a voter connects to", fmt.Sprintf("%d; with more than %d regions %d", foreignPerRegion, manyRegions, foreignIfMany)},
 		{"other regions that a standby voter connects to", standbyRegionsMax},
 		{"wait after a failed dial", fmt.Sprintf("%v, doubled up to %v, ±25%%", timing.redialMin, timing.redialMax)},

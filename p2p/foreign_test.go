@@ -104,17 +104,17 @@ func TestKeeperHoldsTwoOfEachRegionAndReplacesTheLost(t *testing.T) {
 			return nil
 		}
 		w.mu.Unlock()
-		before := len(w.dialled(gone))
+		before := len(w.dialed(gone))
 		w.disconnect(gone)
 		elapse(2 * time.Second)
 		if up := w.connectedOf(voters("b")); len(up) != 2 || slices.Contains(up, gone) {
 			t.Fatalf("two seconds after a voter of b went: %v", up)
 		}
-		if len(w.dialled(gone)) == before {
+		if len(w.dialed(gone)) == before {
 			t.Fatal("the lost one was never tried: nothing failed")
 		}
 		elapse(10 * time.Minute)
-		if n := len(w.dialled(gone)) - before; n > 2 {
+		if n := len(w.dialed(gone)) - before; n > 2 {
 			t.Errorf("%d dials to one that another stands in for", n)
 		}
 	})
@@ -134,7 +134,7 @@ func TestKeeperBacksOffFromARegionThatIsGone(t *testing.T) {
 		w.mu.Unlock()
 		before := 0
 		for _, id := range gone {
-			before += len(w.dialled(id))
+			before += len(w.dialed(id))
 		}
 		for _, id := range w.connectedOf(gone) {
 			w.disconnect(id)
@@ -142,10 +142,10 @@ func TestKeeperBacksOffFromARegionThatIsGone(t *testing.T) {
 		elapse(10 * time.Minute)
 		dials := -before
 		for _, id := range gone {
-			if len(w.dialled(id)) < 5 {
-				t.Errorf("%d dials to one voter of three", len(w.dialled(id)))
+			if len(w.dialed(id)) < 5 {
+				t.Errorf("%d dials to one voter of three", len(w.dialed(id)))
 			}
-			dials += len(w.dialled(id))
+			dials += len(w.dialed(id))
 		}
 		// About 25 for each, as for any peer that cannot be reached.
 		if dials < 40 || dials > 110 {
@@ -161,8 +161,8 @@ func TestKeeperBacksOffFromARegionThatIsGone(t *testing.T) {
 	})
 }
 
-// Connections that the other side dialled count too, because two nodes need only one.
-func TestKeeperCountsWhoDialledIn(t *testing.T) {
+// Connections that the other side dialed count too, because two nodes need only one.
+func TestKeeperCountsWhoDialedIn(t *testing.T) {
 	in := make(map[peer.ID]bool)
 	synctest.Test(t, func(t *testing.T) {
 		fed := fsmtest.New(2, 3)
@@ -176,8 +176,8 @@ func TestKeeperCountsWhoDialledIn(t *testing.T) {
 		k.begin()
 		elapse(time.Minute)
 		for _, id := range a.ForeignVoters("b") {
-			if n := len(w.dialled(id)); n != 0 {
-				t.Errorf("%d dials, though two dialled in", n)
+			if n := len(w.dialed(id)); n != 0 {
+				t.Errorf("%d dials, though two dialed in", n)
 			}
 		}
 		if got := k.Foreign("b"); len(got) != 3 || !in[got[0]] || !in[got[1]] {

@@ -37,7 +37,7 @@ func TestSegmentsAreLimitedBothWays(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for side, conn := range map[string]net.Conn{"dialled": out, "accepted": in} {
+		for side, conn := range map[string]net.Conn{"dialed": out, "accepted": in} {
 			if size := segmentOf(t, conn); (size <= segmentBytesMax) != c.limited {
 				t.Errorf("to %s: the %s side sends segments of %d bytes; limited to %d: want %v", c.to, side, size, segmentBytesMax, c.limited)
 			}

@@ -57,7 +57,7 @@ const routesMax = 16
 
 // workingFirst moves the addresses to the front through which this machine is connected to others. route is [routeTo].
 func workingFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.IP) net.IP) []ma.Multiaddr {
-	// Connections that this node dialled come first, so that strangers cannot use up the lookups.
+	// Connections that this node dialed come first, so that strangers cannot use up the lookups.
 	slices.SortStableFunc(conns, func(a, b network.Conn) int { return int(b.Stat().Direction) - int(a.Stat().Direction) })
 	working, routes := map[string]bool{}, 0
 	for _, c := range conns {
@@ -141,27 +141,27 @@ func isVirtualBridge(name string) bool {
 	return slices.ContainsFunc([]string{"docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr"}, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// observedFirst sorts the addresses that a connected peer sent of itself: first those that this node dialled, then those with the IP
+// observedFirst sorts the addresses that a connected peer sent of itself: first those that this node dialed, then those with the IP
 // address that its connections come from, then the rest.
 func observedFirst(h host.Host, p peer.ID, sent []string) []string {
-	var dialled, hosts []string
+	var dialed, hosts []string
 	for _, c := range h.Network().ConnsToPeer(p) {
 		remote, _ := peer.SplitAddr(c.RemoteMultiaddr())
 		if len(remote) == 0 {
 			continue
 		}
-		if c.Stat().Direction == network.DirOutbound && !slices.Contains(dialled, remote.String()) {
-			dialled = append(dialled, remote.String())
+		if c.Stat().Direction == network.DirOutbound && !slices.Contains(dialed, remote.String()) {
+			dialed = append(dialed, remote.String())
 		}
 		hosts = append(hosts, remote[:1].String()+"/")
 	}
 	seen := func(address string) bool {
 		return slices.ContainsFunc(hosts, func(host string) bool { return strings.HasPrefix(address, host) })
 	}
-	sorted := dialled
+	sorted := dialed
 	for _, at := range []bool{true, false} {
 		for _, a := range sent {
-			if seen(a) == at && !slices.Contains(dialled, a) {
+			if seen(a) == at && !slices.Contains(dialed, a) {
 				sorted = append(sorted, a)
 			}
 		}

@@ -78,7 +78,7 @@ func TestTheAddressThatWorksComesFirst(t *testing.T) {
 	}
 }
 
-// TestANodeBehindManyBridgesIsFound: a node sends more addresses than b stores. Only the last one can be dialled from other machines.
+// TestANodeBehindManyBridgesIsFound: a node sends more addresses than b stores. Only the last one can be dialed from other machines.
 //
 //test:e2e
 func TestANodeBehindManyBridgesIsFound(t *testing.T) {
@@ -108,9 +108,9 @@ func TestSeenFirst(t *testing.T) {
 	for name, c := range map[string]struct {
 		got, want []string
 	}{
-		"the dialler keeps the address that worked": {observedFirst(client, server.ID(), []string{elsewhere, here}), []string{at(server), here, elsewhere}},
-		"the dialled node sees the host":            {observedFirst(server, client.ID(), []string{elsewhere, here}), []string{here, elsewhere}},
-		"nothing else is known about a stranger":    {observedFirst(server, idOf(t, fsmtest.Key("x")), []string{elsewhere, here}), []string{elsewhere, here}},
+		"the dialer keeps the address that worked": {observedFirst(client, server.ID(), []string{elsewhere, here}), []string{at(server), here, elsewhere}},
+		"the dialed node sees the host":            {observedFirst(server, client.ID(), []string{elsewhere, here}), []string{here, elsewhere}},
+		"nothing else is known about a stranger":   {observedFirst(server, idOf(t, fsmtest.Key("x")), []string{elsewhere, here}), []string{elsewhere, here}},
 	} {
 		if !slices.Equal(c.got, c.want) {
 			t.Errorf("%s: %v, want %v", name, c.got, c.want)

@@ -107,7 +107,7 @@ type PeerManager struct {
 type peerState struct {
 	busy      bool // a dial, handshake, exchange or ping is running
 	protected bool // wanted, so libp2p must not close its connection to make room
-	dialled   bool // this node opened the current connection
+	dialed    bool // this node opened the current connection
 
 	surplusSince time.Time // zero while the connection is needed; see closeSurplus
 
@@ -192,7 +192,7 @@ func (k *PeerManager) Learn(records []PeerRecord) {
 	}
 }
 
-// Close stops serving and dialling, waits for running work and saves the address book. Connections stay open; they belong to the host.
+// Close stops serving and dialing, waits for running work and saves the address book. Connections stay open; they belong to the host.
 func (k *PeerManager) Close() error {
 	var err error
 	if k.server != nil {
@@ -223,7 +223,7 @@ func (k *PeerManager) onNewAddress(p peer.ID) {
 }
 
 // onDisconnect schedules the next dial. After a handshake that is now, because most lost connections are restarts or address changes.
-// Without one it counts as a failed dial: a peer that closes each new connection must not be dialled in a loop.
+// Without one it counts as a failed dial: a peer that closes each new connection must not be dialed in a loop.
 func (k *PeerManager) onDisconnect(p peer.ID) {
 	if k.network.connected(p) {
 		return
@@ -311,8 +311,8 @@ func (k *PeerManager) startDue() time.Duration {
 		switch {
 		case !want && !s.busy && !k.targets.candidate(id):
 			delete(k.peers, id)
-			// Another node is now the neighbour of this member and holds the connection.
-			if s.dialled && k.access.Role(id) == Member && k.network.connected(id) {
+			// Another node is now the neighbor of this member and holds the connection.
+			if s.dialed && k.access.Role(id) == Member && k.network.connected(id) {
 				k.wg.Go(func() { k.network.disconnect(id) })
 			}
 		case !want: // a candidate: keep its dial failures
@@ -381,7 +381,7 @@ func (k *PeerManager) dial(p peer.ID) func(*peerState) {
 	err := k.network.connect(ctx, peer.AddrInfo{ID: p, Addrs: k.addresses(p)})
 	return func(s *peerState) {
 		if err == nil {
-			s.dialled = true
+			s.dialed = true
 			// The peer may close the connection before the handshake, and the notification may come late.
 			s.nextDial, s.dialError = time.Now().Add(k.timing.redial(s.dialFailures+1)), ""
 			return
@@ -427,7 +427,7 @@ func (k *PeerManager) exchange(p peer.ID) error {
 	}
 	k.Learn(others)
 	if response.Role == Stranger.String() {
-		k.cfg.Logger.Warn("a peer does not recognise this node: it belongs to another federation, has another federation document, or rejected the invitation", "peer", p)
+		k.cfg.Logger.Warn("a peer does not recognize this node: it belongs to another federation, has another federation document, or rejected the invitation", "peer", p)
 	}
 	if k.access.Role(p) >= Foreign && k.book.Confirm(p, k.network.observedFirst(p, own)) {
 		k.wake()

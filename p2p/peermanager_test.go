@@ -98,7 +98,7 @@ func TestKeeperFollowsAPeerToAnotherPort(t *testing.T) {
 	check.Eventually(t, patience, "a finds c again", func() bool { return linked(a, c) })
 	for _, conn := range a.Network().ConnsToPeer(c.ID()) {
 		if conn.Stat().Direction != network.DirOutbound {
-			t.Error("c dialled a: the test does not show that a found it")
+			t.Error("c dialed a: the test does not show that a found it")
 		}
 	}
 }
@@ -244,7 +244,7 @@ func TestKeeperBacksOffInVirtualTime(t *testing.T) {
 	virtual(t, refuse, func(t *testing.T, k *PeerManager, w *wire, other peer.ID) {
 		elapse(10 * time.Minute)
 		synctest.Wait() // for a dial that is due now
-		dials := w.dialled(other)
+		dials := w.dialed(other)
 		// 0.5+1+2+4+8+16 s, then every 30 s: about 25 dials in ten minutes.
 		if n := len(dials); n < 18 || n > 34 {
 			t.Errorf("%d dials in ten minutes: %v", n, dials)
@@ -256,7 +256,7 @@ func TestKeeperBacksOffInVirtualTime(t *testing.T) {
 		// New addresses are tried at once.
 		k.Learn([]PeerRecord{{ID: []byte(other), Region: "a", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
 		elapse(time.Second)
-		if n := len(w.dialled(other)); n <= len(dials) {
+		if n := len(w.dialed(other)); n <= len(dials) {
 			t.Errorf("%d dials after news, want %d", n, len(dials)+1)
 		}
 	})
@@ -265,13 +265,13 @@ func TestKeeperBacksOffInVirtualTime(t *testing.T) {
 func TestKeeperDialsALostPeerAtOnce(t *testing.T) {
 	virtual(t, nil, func(t *testing.T, k *PeerManager, w *wire, other peer.ID) {
 		elapse(time.Minute)
-		if n := len(w.dialled(other)); n != 1 {
+		if n := len(w.dialed(other)); n != 1 {
 			t.Fatalf("%d dials to a peer that stays", n)
 		}
 		w.disconnect(other)
 		elapse(wakeDelay) // the peer manager may have checked just before
 		synctest.Wait()
-		if n := len(w.dialled(other)); n != 2 || !w.connected(other) {
+		if n := len(w.dialed(other)); n != 2 || !w.connected(other) {
 			t.Errorf("%d dials after the loss, connected %v", n, w.connected(other))
 		}
 		elapse(5 * time.Minute)
@@ -293,7 +293,7 @@ func TestKeeperDoesNotHammerAPeerThatHangsUp(t *testing.T) {
 	}
 	virtual(t, hangUp, func(t *testing.T, _ *PeerManager, w *wire, other peer.ID) {
 		elapse(10 * time.Minute)
-		if n := len(w.dialled(other)); n < 10 || n > 40 {
+		if n := len(w.dialed(other)); n < 10 || n > 40 {
 			t.Errorf("%d dials in ten minutes to a peer that hangs up", n)
 		}
 	})
@@ -387,8 +387,8 @@ func TestKeeperTargets(t *testing.T) {
 	}
 }
 
-// TestANeighbourIsKeptForAWhile: while a region starts, a member learns of nearer and nearer members. It must not connect to each of them.
-func TestANeighbourIsKeptForAWhile(t *testing.T) {
+// TestANeighborIsKeptForAWhile: while a region starts, a member learns of nearer and nearer members. It must not connect to each of them.
+func TestANeighborIsKeptForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fed := fsmtest.New(1, 1)
 		var members []peer.ID
@@ -420,9 +420,9 @@ func TestANeighbourIsKeptForAWhile(t *testing.T) {
 		hear(3)
 		elapse(time.Second)
 		hear(2)
-		elapse(neighbourTTL/2 - 2*time.Second)
+		elapse(neighborTTL/2 - 2*time.Second)
 		holds(3)
-		elapse(neighbourTTL/2 + targetsTTL + 2*time.Second)
+		elapse(neighborTTL/2 + targetsTTL + 2*time.Second)
 		holds(2)
 		hear(1)
 		elapse(time.Second)

@@ -20,10 +20,10 @@ type Directory struct {
 
 type listedPeer struct {
 	regions   []string // exactly one
-	addresses []string // that can be dialled
+	addresses []string // that can be dialed
 }
 
-// NewDirectory indexes a document. The caller must not change the document afterwards.
+// NewDirectory indexes a document. The caller must not change the document afterward.
 func NewDirectory(d *federation.Document) *Directory {
 	l := &Directory{document: d, roles: make(map[peer.ID]listedPeer), voters: make(map[string][]peer.ID), retired: make(map[peer.ID][]string)}
 	for _, r := range d.Regions {

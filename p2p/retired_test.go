@@ -63,7 +63,7 @@ func TestSecurityARetiredKeyHasNoRights(t *testing.T) {
 	}
 }
 
-// TestSecurityRetirementEndsOpenStreams: the node has dialled the retired key itself, because --join names it.
+// TestSecurityRetirementEndsOpenStreams: the node has dialed the retired key itself, because --join names it.
 func TestSecurityRetirementEndsOpenStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fed, newHost := fsmtest.New(1, 3), hostsInMemory(t)

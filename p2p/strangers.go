@@ -17,7 +17,7 @@ const (
 )
 
 // StrangerLimiter limits inbound connections from strangers: how many there are, and how long each may last unless the
-// stranger is admitted. It ignores connections that this node dialled.
+// stranger is admitted. It ignores connections that this node dialed.
 type StrangerLimiter struct {
 	host     host.Host
 	access   *Access

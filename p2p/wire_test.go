@@ -85,7 +85,7 @@ func (w *wire) disconnect(p peer.ID) {
 	w.lost(p)
 }
 
-func (w *wire) dialled(p peer.ID) []time.Duration {
+func (w *wire) dialed(p peer.ID) []time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.dials[p])
@@ -103,7 +103,7 @@ func virtual(t *testing.T, prepare func(w *wire, k *PeerManager), test func(t *t
 		w := newWire(self)
 		k := newPeerManager(a, PeerManagerConfig{Logger: quiet()}, w)
 		w.lost = k.onDisconnect
-		_ = third // a member without an address, so it cannot be dialled
+		_ = third // a member without an address, so it cannot be dialed
 		if prepare != nil {
 			prepare(w, k)
 		}
@@ -112,7 +112,7 @@ func virtual(t *testing.T, prepare func(w *wire, k *PeerManager), test func(t *t
 		if err := k.Close(); err != nil {
 			t.Error(err)
 		}
-		if n := len(w.dialled(third)) + len(w.dialled(self)); n != 0 {
+		if n := len(w.dialed(third)) + len(w.dialed(self)); n != 0 {
 			t.Errorf("%d dials to itself or to a member without address", n)
 		}
 	})

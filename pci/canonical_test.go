@@ -16,7 +16,7 @@ var canonicalSeeds = []string{
 }
 
 func checkCanonicalAgrees(t *testing.T, text []byte, lim Limits) {
-	written, err := canonicalise(text, lim)
+	written, err := canonicalize(text, lim)
 	want := err == nil && bytes.Equal(written, text)
 	if got := isCanonical(text, lim); got != want {
 		t.Fatalf("isCanonical(%q) is %v, but the scanner gives %q, %v", text, got, written, err)

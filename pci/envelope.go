@@ -70,7 +70,7 @@ func Decode(wire []byte) (*Envelope, error) {
 func DecodeCanonical(b []byte) (*Envelope, error) { return DecodeShared(bytes.Clone(b)) }
 
 // DecodeShared is [DecodeCanonical], but [Envelope.Canonical] returns b itself, so the caller must not change b
-// afterwards. The envelope's strings do not refer to b: keeping one does not keep a larger buffer in memory.
+// afterward. The envelope's strings do not refer to b: keeping one does not keep a larger buffer in memory.
 func DecodeShared(b []byte) (*Envelope, error) {
 	if err := checkCanonical(b); err != nil {
 		return nil, err

@@ -47,11 +47,11 @@ func canonicalOf(text []byte, lim Limits) ([]byte, error) {
 	if isCanonical(text, lim) {
 		return text, nil
 	}
-	return canonicalise(text, lim)
+	return canonicalize(text, lim)
 }
 
-// canonicalise writes the canonical form of a JSON text. The error is a *Reject.
-func canonicalise(src []byte, lim Limits) ([]byte, error) {
+// canonicalize writes the canonical form of a JSON text. The error is a *Reject.
+func canonicalize(src []byte, lim Limits) ([]byte, error) {
 	lim = lim.withDefaults()
 	if len(src) > lim.BytesMax {
 		return nil, Rejectf(RejectSchema, "the document has %d bytes, at most %d are allowed", len(src), lim.BytesMax)

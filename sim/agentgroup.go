@@ -33,7 +33,7 @@ type agentGroup struct {
 
 	offender       *offender
 	opened         int    // sessions
-	licensedMillis int64  // when the agents got their licences
+	licensedMillis int64  // when the agents got their licenses
 	recent         *proof // last accepted proof of the workload
 	worked         bool   // it has submitted a proof of the workload
 	tally          tally  // of the workload
@@ -63,7 +63,7 @@ const (
 	purposeOther purpose = iota
 	purposeTrade
 	purposeStep         // a transition
-	purposeLicensedStep // a transition that uses a licence
+	purposeLicensedStep // a transition that uses a license
 	purposeLastStep     // the transition that ends a session
 )
 
@@ -137,12 +137,12 @@ func newAgentGroup(w *World, region string, proofs int, seed uint64) *agentGroup
 	return c
 }
 
-// prepare makes the region's operator register and pay the agents, which then get licences. It also prepares the first offender.
+// prepare makes the region's operator register and pay the agents, which then get licenses. It also prepares the first offender.
 func (c *agentGroup) prepare(ctx context.Context) error {
 	c.licensedMillis = c.world.wallMillis()
 	var all []*proof
 	for i, a := range c.agents {
-		all = append(all, c.register(a), c.pay(a, grantsTotal/int64(len(c.agents))), c.firstLicence(i))
+		all = append(all, c.register(a), c.pay(a, grantsTotal/int64(len(c.agents))), c.firstLicense(i))
 	}
 	for part := range slices.Chunk(all, submit.ProofsMax) {
 		if _, err := c.mustAccept(ctx, part...); err != nil {

@@ -17,7 +17,7 @@ func servesAgain(t *testing.T, voters int, ahead time.Duration) {
 		region := w.Regions()[0]
 		w.submit(t, region, 1)
 		set := func(ahead time.Duration) {
-			w.leapt.Store(int64(ahead))
+			w.leaped.Store(int64(ahead))
 			for _, n := range w.Voters(region)[voters/2:] {
 				n.machine.clock.Store(int64(ahead))
 			}

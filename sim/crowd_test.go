@@ -206,7 +206,7 @@ func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 	b.ReportMetric(float64(c.messages["certificates"])/c.nodes()/float64(c.certificates), "copies/node-certificate")
 	b.Logf("%d certificates: %v, %d bytes", c.certificates, c.messages, c.bytes)
 	c.spread(b)
-	b.Logf("memoised: %v", w.Memo())
+	b.Logf("memoized: %v", w.Memo())
 	return w.Auditor.Broken()
 }
 

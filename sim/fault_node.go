@@ -122,7 +122,7 @@ func slowNode(f *Fault, w *World) error {
 
 // leap advances every wall clock permanently, so that everything that depends on log time becomes due at once.
 func (w *World) leap(d time.Duration) {
-	w.leapt.Add(int64(d))
+	w.leaped.Add(int64(d))
 	for _, n := range w.All() {
 		skewClock(&n.machine, d)
 	}

@@ -50,7 +50,7 @@ func (e *equality) audit() error {
 // holdings sums up the records of a market's owners.
 type holdings struct {
 	balances int64
-	values   []int64 // declared by owners with licences
+	values   []int64 // declared by owners with licenses
 }
 
 func readHoldings(v *fsm.View) (holdings, error) {
@@ -62,7 +62,7 @@ func readHoldings(v *fsm.View) (holdings, error) {
 		}
 		for i := range page {
 			h.balances += page[i].Balance
-			if len(page[i].Licences) > 0 {
+			if len(page[i].Licenses) > 0 {
 				h.values = append(h.values, page[i].Value)
 			}
 		}

@@ -27,10 +27,10 @@ const (
 	grantsTotal   = 500_000 * market.Credit // half of a region's supply
 )
 
-// licensedFor is how long agents rely on their licences. It is a little less than the time after which the first one lapses.
+// licensedFor is how long agents rely on their licenses. It is a little less than the time after which the first one lapses.
 const licensedFor = market.LapseMillis*time.Millisecond - 2*FaultDelayMax
 
-// licensed reports whether the agents still hold their licences.
+// licensed reports whether the agents still hold their licenses.
 func (c *agentGroup) licensed() bool {
 	return c.world.wallMillis()-c.licensedMillis < licensedFor.Milliseconds()
 }
@@ -53,8 +53,8 @@ func (c *agentGroup) issue(agent *fsmtest.Sender, r market.Resource, units int, 
 	return c.act(agent, fsm.ActionMarketIssue, map[string]any{"resource": r.String(), "quantity": units, "price_micro": price})
 }
 
-// firstLicence signs the request for the licence that an agent's steps use. The licence gets the agent's number.
-func (c *agentGroup) firstLicence(agent int) *proof {
+// firstLicense signs the request for the license that an agent's steps use. The license gets the agent's number.
+func (c *agentGroup) firstLicense(agent int) *proof {
 	price := int64(priceMin)
 	if agent == 0 {
 		price = richPrice
@@ -62,12 +62,12 @@ func (c *agentGroup) firstLicence(agent int) *proof {
 	return c.issue(c.agents[agent], market.CPU, licensedUnits, price)
 }
 
-// trade is the script of a region's market, and never ends. An owner takes a spare licence, and declares a new price for the first
+// trade is the script of a region's market, and never ends. An owner takes a spare license, and declares a new price for the first
 // one. Another owner buys the spare one and releases it.
 type trade struct {
 	*agentGroup
 	steps  int
-	seller int   // of the spare licence
+	seller int   // of the spare license
 	spare  int64 // its number
 }
 
@@ -79,17 +79,17 @@ func (t *trade) next() *proof {
 		t.seller = 1 + t.draw.IntN(traders)
 		return t.issue(t.agents[t.seller], market.GPU, 1, sparePrice)
 	case 1:
-		return t.act(t.agents[t.seller], fsm.ActionMarketReassess, map[string]any{"licence": t.seller, "price_micro": priceMin + t.draw.Int64N(priceRange)})
+		return t.act(t.agents[t.seller], fsm.ActionMarketReassess, map[string]any{"license": t.seller, "price_micro": priceMin + t.draw.Int64N(priceRange)})
 	case 2:
-		return t.act(buyer, fsm.ActionMarketBuy, map[string]any{"licence": t.spare, "limit_micro": sparePrice, "price_micro": sparePrice})
+		return t.act(buyer, fsm.ActionMarketBuy, map[string]any{"license": t.spare, "limit_micro": sparePrice, "price_micro": sparePrice})
 	default:
-		return t.act(buyer, fsm.ActionMarketRelease, map[string]any{"licence": t.spare})
+		return t.act(buyer, fsm.ActionMarketRelease, map[string]any{"license": t.spare})
 	}
 }
 
 func (t *trade) accepted(r *fsm.Receipt) bool {
 	if t.steps%4 == 0 {
-		t.spare = *r.Market.Licence
+		t.spare = *r.Market.License
 	}
 	t.steps++
 	return true

@@ -42,7 +42,7 @@ func TestMarketsOfAFederation(t *testing.T) {
 				}
 				in("market.pay", map[string]any{"to": "owner-of-" + agent.AgentID, "amount_micro": 100 * credit})
 				in("market.issue", map[string]any{"resource": "gpu", "quantity": 2, "price_micro": 5 * credit})
-				in("market.reassess", map[string]any{"licence": hour, "price_micro": 4 * credit})
+				in("market.reassess", map[string]any{"license": hour, "price_micro": 4 * credit})
 			}
 			ahead += time.Hour
 			for _, n := range w.All() {

@@ -37,7 +37,7 @@ const (
 const memoMax = 1 << 14 // entries in each generation of a cache
 
 // memoCount says how often something was computed, and how often an earlier result was used instead.
-type memoCount struct{ Real, Memoised int64 }
+type memoCount struct{ Real, Memoized int64 }
 
 // memo shares the results of computations that every node would do with the same bytes. A key is a hash of everything that the
 // result depends on. Only successful results are stored.
@@ -130,7 +130,7 @@ func (w *World) Memo() (list []report.Memo) {
 	w.memo.mu.Lock()
 	defer w.memo.mu.Unlock()
 	for _, kind := range slices.Sorted(maps.Keys(w.memo.counts)) {
-		list = append(list, report.Memo{Kind: kind, Real: w.memo.counts[kind].Real, Memoised: w.memo.counts[kind].Memoised})
+		list = append(list, report.Memo{Kind: kind, Real: w.memo.counts[kind].Real, Memoized: w.memo.counts[kind].Memoized})
 	}
 	return list
 }
@@ -139,7 +139,7 @@ func (m *memo) count(kind string, computed, reused int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	c := m.counts[kind]
-	m.counts[kind] = memoCount{c.Real + int64(computed), c.Memoised + int64(reused)}
+	m.counts[kind] = memoCount{c.Real + int64(computed), c.Memoized + int64(reused)}
 }
 
 // OpenStatement does the same as [attest.Open]. It stores only the frequent kinds of statements.

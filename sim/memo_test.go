@@ -57,8 +57,8 @@ func parsed(t *testing.T, d *federation.Document) *federation.Document {
 	return p
 }
 
-// TestForgedStatementsAreNotMemoised changes a valid message slightly, and checks that the memo verifies the changed message itself.
-func TestForgedStatementsAreNotMemoised(t *testing.T) {
+// TestForgedStatementsAreNotMemoized changes a valid message slightly, and checks that the memo verifies the changed message itself.
+func TestForgedStatementsAreNotMemoized(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	doc := parsed(t, fed.Document)
 	c := &checkpoint.Checkpoint{Origin: checkpoint.Origin(doc.Name, "a"), Size: 7, Document: doc.Version, DocumentDigest: doc.Digest()}
@@ -113,7 +113,7 @@ func TestForgedStatementsAreNotMemoised(t *testing.T) {
 			data := forge(dice, message)
 			_, err := m.OpenStatement(data, doc)
 			if _, want := attest.Open(data, doc); (err == nil) != (want == nil) {
-				t.Fatalf("%s %q: memoised %v, worked out %v", kind, data, err, want)
+				t.Fatalf("%s %q: memoized %v, worked out %v", kind, data, err, want)
 			}
 			if err != nil {
 				refused++
@@ -185,8 +185,8 @@ func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *lin
 	return l
 }
 
-// TestForgedEntriesAreNotMemoised does the same with ledger entries.
-func TestForgedEntriesAreNotMemoised(t *testing.T) {
+// TestForgedEntriesAreNotMemoized does the same with ledger entries.
+func TestForgedEntriesAreNotMemoized(t *testing.T) {
 	entries := newLine(t, fsmtest.New(1, 1, fsmtest.Open, fsmtest.Lenient), "alice", 8).entries
 	dice, m := seeded(t), newMemo()
 	for range 2 {
@@ -208,7 +208,7 @@ func TestForgedEntriesAreNotMemoised(t *testing.T) {
 		list, good, err := m.OpenEntries(batch, verify)
 		wantList, wantGood, want := follow.ParseEntries(batch, verify)
 		if good != wantGood || len(list) != len(wantList) || fmt.Sprint(err) != fmt.Sprint(want) {
-			t.Fatalf("memoised: %d good of %d, %v; worked out: %d of %d, %v", good, len(list), err, wantGood, len(wantList), want)
+			t.Fatalf("memoized: %d good of %d, %v; worked out: %d of %d, %v", good, len(list), err, wantGood, len(wantList), want)
 		}
 		if err != nil {
 			refused++
@@ -352,7 +352,7 @@ func TestMirrorsThatShareAreTheSame(t *testing.T) {
 	}
 	sameState(t, copies[3], plain)
 	n := int64(len(l.entries))
-	if got := m.counts[memoReexecution]; got.Memoised < n || got.Real < n || got.Real+got.Memoised != 4*n {
+	if got := m.counts[memoReexecution]; got.Memoized < n || got.Real < n || got.Real+got.Memoized != 4*n {
 		t.Errorf("of %d entries in 4 copies: %+v", n, got)
 	}
 	if err := m.close(); err != nil {
@@ -428,7 +428,7 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 			t.Fatalf("another proof: %v", err)
 		}
 	}
-	if got := m.counts[memoCertified]; certified < 2 || got.Memoised == 0 || got.Real+got.Memoised != 3*int64(certified) {
+	if got := m.counts[memoCertified]; certified < 2 || got.Memoized == 0 || got.Real+got.Memoized != 3*int64(certified) {
 		t.Errorf("of %d certificates in 3 states: %+v", certified, got)
 	}
 	if err := m.close(); err != nil {
@@ -436,9 +436,9 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 	}
 }
 
-// TestForgedHistoriesAreNotMemoised feeds forged entries and seals to a copy. It must refuse everything that a copy without
+// TestForgedHistoriesAreNotMemoized feeds forged entries and seals to a copy. It must refuse everything that a copy without
 // a memo refuses, whatever the other copies have executed. Its own entries must not reach the others.
-func TestForgedHistoriesAreNotMemoised(t *testing.T) {
+func TestForgedHistoriesAreNotMemoized(t *testing.T) {
 	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	l, fork := newLine(t, fed, "alice", 20), newLine(t, fed, "bob", 20)
@@ -528,8 +528,8 @@ func TestForgedHistoriesAreNotMemoised(t *testing.T) {
 	}
 }
 
-// TestForgedInvitationsAndSignaturesAreNotMemoised does the same with invitations and signatures.
-func TestForgedInvitationsAndSignaturesAreNotMemoised(t *testing.T) {
+// TestForgedInvitationsAndSignaturesAreNotMemoized does the same with invitations and signatures.
+func TestForgedInvitationsAndSignaturesAreNotMemoized(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	doc := parsed(t, fed.Document)
 	node := fsmtest.Key("member")
@@ -575,10 +575,10 @@ func TestForgedInvitationsAndSignaturesAreNotMemoised(t *testing.T) {
 	if refused < 1000 {
 		t.Errorf("%d of 2000 forgeries were any", refused)
 	}
-	if c := m.counts[memoInvitation]; c.Real < 1 || c.Memoised < 1 {
+	if c := m.counts[memoInvitation]; c.Real < 1 || c.Memoized < 1 {
 		t.Errorf("invitations: %+v", c)
 	}
-	if c := m.counts[memoSignature]; c.Real < 1 || c.Memoised < 1 {
+	if c := m.counts[memoSignature]; c.Real < 1 || c.Memoized < 1 {
 		t.Errorf("signatures: %+v", c)
 	}
 	if m.Directory(doc) != m.Directory(parsed(t, doc)) {
@@ -586,7 +586,7 @@ func TestForgedInvitationsAndSignaturesAreNotMemoised(t *testing.T) {
 	}
 }
 
-func TestForgedPatternsAreNotMemoised(t *testing.T) {
+func TestForgedPatternsAreNotMemoized(t *testing.T) {
 	agent := fsmtest.New(1, 1).Agent("alice", 1_772_452_800_000)
 	elevated := pattern.Pattern{Region: "a", Name: "genuine", Statement: "It is signed.", Observations: 1}
 	genuine := agent.Sign(pattern.Action, elevated.Data(), "").Canonical()
@@ -607,8 +607,8 @@ func TestForgedPatternsAreNotMemoised(t *testing.T) {
 			}
 		}
 	}
-	if got := m.counts[memoPattern]; got.Memoised < 299 {
-		t.Errorf("the genuine pattern was reused %d times, want 299", got.Memoised)
+	if got := m.counts[memoPattern]; got.Memoized < 299 {
+		t.Errorf("the genuine pattern was reused %d times, want 299", got.Memoized)
 	}
 }
 

@@ -54,7 +54,7 @@ func gates() []gate {
 		{"fate", pci.RejectFateViolation, "fate-below-min", true, member("operation_type", "read")}, // but it runs code
 		{"step", pci.RejectInvariantFailed, session.ReasonStepNotAllowed, false, (*offender).skip},
 		{"budget", pci.RejectBudgetExceeded, "budget-exceeded", false, member("use", map[string]any{"tokens": 1_000_000})},
-		{"licence", pci.RejectADLInvalidTx, "unlicensed", false, member("resource", map[string]any{"type": "gpu", "quantity": 1})},
+		{"license", pci.RejectADLInvalidTx, "unlicensed", false, member("resource", map[string]any{"type": "gpu", "quantity": 1})},
 		{gateGini, pci.RejectADLGiniExceeded, string(market.ReasonGini), false, (*offender).hoard},
 	}
 }
@@ -81,8 +81,8 @@ func refusedBy(o *submit.Decided) string {
 
 // An offender is replaced before the default constitution would throttle it, because then the breaker would refuse its proofs.
 const (
-	offencesMax         = 50 // the constitution allows 60 refusals a minute
-	measuredOffencesMax = 10 // the breaker judges an agent after 12 outcomes, and its first step is one
+	offensesMax         = 50 // the constitution allows 60 refusals a minute
+	measuredOffensesMax = 10 // the breaker judges an agent after 12 outcomes, and its first step is one
 )
 
 // offender is an agent that sends bad proofs. It is also the script that prepares it: the operator registers and pays it, and it
@@ -93,7 +93,7 @@ type offender struct {
 	agent              *fsmtest.Sender
 	stage              int // of its preparation
 	head               string
-	offences, measured int
+	offenses, measured int
 }
 
 // Stages of an offender's preparation.
@@ -119,7 +119,7 @@ func (o *offender) next() *proof {
 	case stageRegister:
 		return o.register(o.agent)
 	case stagePay:
-		return o.pay(o.agent, market.Credit) // the cost of a licence, so that only the Gini limit can refuse one
+		return o.pay(o.agent, market.Credit) // the cost of a license, so that only the Gini limit can refuse one
 	case stageOpen:
 		return o.open(o.agent, o.agent.AgentID)
 	default:
@@ -143,10 +143,10 @@ func (c *agentGroup) offend(g *gate, clocksWrong bool) *job {
 	}
 	p := g.fail(o)
 	p.gate = g.name
-	if o.offences++; g.measured {
+	if o.offenses++; g.measured {
 		o.measured++
 	}
-	if o.offences == offencesMax || o.measured == measuredOffencesMax {
+	if o.offenses == offensesMax || o.measured == measuredOffensesMax {
 		c.replaceOffender()
 	}
 	return &job{pending: []*proof{p}}

@@ -113,7 +113,7 @@ func checkLies(t *testing.T, scenario string, rep *report.Report) {
 			t.Errorf("the lie was not found: %+v", l)
 		}
 		if scenario == ScenarioDefault && (l.ConvictedBy != rep.Honest() || l.CertificatesAfter < rep.Honest()) {
-			t.Errorf("the lie is %+v, want every honest region to convict it and to get a certificate afterwards", l)
+			t.Errorf("the lie is %+v, want every honest region to convict it and to get a certificate afterward", l)
 		}
 		if scenario == "equivocation" && (!slices.Equal(l.Convicted, l.Regions) || l.ConvictedBy != rep.Honest() || l.ConvictedAt <= l.At || rep.ByzantineProofs.Attested == 0) {
 			t.Errorf("want a conviction by every honest region, and earlier proofs that stay attested: %+v, %+v", l, rep.ByzantineProofs)

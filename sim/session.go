@@ -57,7 +57,7 @@ func (t toolCall) data(id string) map[string]any {
 		"task", t.task, "input", t.input, "effects", []any{map[string]any{"does": t.does, "what": t.what, "where": t.where}})
 }
 
-// agentSession is a whole session: it opens, makes some tool calls and ends. A call declares its effect, uses a licence and gets a
+// agentSession is a whole session: it opens, makes some tool calls and ends. A call declares its effect, uses a license and gets a
 // budget. The step after it spends a part of that. The agent signs steps ahead with the chain of the Go SDK, which also adds data.via.
 type agentSession struct {
 	*agentGroup

@@ -211,7 +211,7 @@ func (t *tree) runPhases(ctx context.Context) error {
 	if err := t.each(PhaseSettle, t.live, func(b *branch) (err error) { b.ready, err = b.settle(ctx); return err }); err != nil {
 		return err
 	}
-	// Only now have all wall clocks leapt, so that a parent accepts the timestamps of its children.
+	// Only now have all wall clocks leaped, so that a parent accepts the timestamps of its children.
 	children := slices.DeleteFunc(slices.Clone(t.all), func(b *branch) bool { return b.parent == nil || !b.parent.alive })
 	if err := t.each(PhaseSettle, children, func(b *branch) error { return b.register(ctx) }); err != nil {
 		return err

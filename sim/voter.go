@@ -44,7 +44,7 @@ func (w *World) readSealed(region string, from, to int64) (parts []sealed, err e
 }
 
 // executeOnDisk does a voter's work on ledgers, by region, with stores in dir. It returns the processor time that the whole process
-// used meanwhile, and the size of the stores afterwards. It must not be called in virtual time.
+// used meanwhile, and the size of the stores afterward. It must not be called in virtual time.
 func executeOnDisk(dir string, doc *federation.Document, ledgers map[string][]sealed) (cpu time.Duration, bytes int64, err error) {
 	for region, parts := range ledgers {
 		st, err := node.OSEnv().OpenStore(filepath.Join(dir, region), pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)})

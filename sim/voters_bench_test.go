@@ -150,7 +150,7 @@ func BenchmarkVoters(b *testing.B) {
 			}
 			slices.Sort(all)
 			for _, n := range v.world.Memo() {
-				b.Logf("%s: %d real, %d memoised", n.Kind, n.Real, n.Memoised)
+				b.Logf("%s: %d real, %d memoized", n.Kind, n.Real, n.Memoized)
 			}
 			b.ReportMetric(float64(all[len(all)/2].Milliseconds()), "ms-certificate")
 			b.ReportMetric(worst, "of-floor-worst")

@@ -116,7 +116,7 @@ func (w *World) byOperator(region string, sign func(*fsmtest.Sender)) {
 }
 
 // wallMillis returns the time on an agent's wall clock in Unix milliseconds.
-func (w *World) wallMillis() int64 { return time.Now().Add(time.Duration(w.leapt.Load())).UnixMilli() }
+func (w *World) wallMillis() int64 { return time.Now().Add(time.Duration(w.leaped.Load())).UnixMilli() }
 
 // opening returns a signed proof that opens a session.
 func (w *World) opening(region, session string, change ...func(*pci.Draft)) []byte {

@@ -94,7 +94,7 @@ func newWork(w *World, p Plan) *work {
 	return k
 }
 
-// prepare registers the agents and gives them licences. These proofs are not counted. Then all wall clocks leap forward, so that
+// prepare registers the agents and gives them licenses. These proofs are not counted. Then all wall clocks leap forward, so that
 // the first proof of a region ends an epoch of its market.
 func (k *work) prepare(ctx context.Context) error {
 	errs := make([]error, len(k.agentGroups))

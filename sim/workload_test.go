@@ -39,7 +39,7 @@ func TestWorkload(t *testing.T) {
 		t.Errorf("want %d proofs, of which %d are bad and refused and the others attested: %+v", proofs, bad, p)
 	}
 	if p.Transitions < proofs*7/10 || p.Sessions < proofs/20 || p.Licensed < p.Sessions || p.Trades < proofs/20 {
-		t.Errorf("too few transitions, whole sessions, licences or trades: %+v", p)
+		t.Errorf("too few transitions, whole sessions, licenses or trades: %+v", p)
 	}
 	for _, g := range gates() {
 		if n := rep.RefusedByGate[g.name]; n != bad/len(gates()) {
@@ -92,7 +92,7 @@ func TestWrongGatesAreFound(t *testing.T) {
 	}
 }
 
-// TestTimeIsNoViolation checks that the workload stays valid when clocks are far off, and when licences lapse.
+// TestTimeIsNoViolation checks that the workload stays valid when clocks are far off, and when licenses lapse.
 func TestTimeIsNoViolation(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault string

@@ -38,7 +38,7 @@ type World struct {
 	byID    sync.Map                   // peer.ID to *Node; regions can join while the others run
 	agents  map[string]*fsmtest.Sender // by region
 	proofs  int
-	leapt   atomic.Int64 // nanoseconds by which all wall clocks have leapt forward
+	leaped  atomic.Int64 // nanoseconds by which all wall clocks have leaped forward
 
 	faultsBegun int
 	partitions  map[string]func(from, to *Node) bool

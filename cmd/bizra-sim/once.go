@@ -118,7 +118,7 @@ func doing(p sim.Progress) string {
 	case sim.PhaseLaptops, sim.PhaseAnchor:
 		return fmt.Sprintf("%v of virtual time", p.Virtual.Round(time.Second))
 	case sim.PhaseSettle:
-		return "nodes connect, agents get licences"
+		return "nodes connect, agents get licenses"
 	case sim.PhaseAudit:
 		return "checking the ledgers of all nodes"
 	case sim.PhaseClose:

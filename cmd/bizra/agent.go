@@ -31,7 +31,7 @@ func newAgentRegisterCommand() *cobra.Command {
 		RunE: onNode(runAgentRegister),
 	}
 	addOperatorFlags(c)
-	neededFlag(c, "owner", "who is responsible for the agents; owners hold licences", "name who is responsible for the agent")
+	neededFlag(c, "owner", "who is responsible for the agents; owners hold licenses", "name who is responsible for the agent")
 	restrict(c, "agent-type", c.Flags().String("agent-type", pci.AgentPAT, "type of the agents: PAT or SAT"), "it must be PAT or SAT", oneOf(pci.AgentPAT, pci.AgentSAT))
 	c.Flags().StringArray("agent", nil, "`ID=KEY`: an agent_id, and its public key or its key file; only the public key leaves this machine; may be repeated")
 	c.Flags().StringArray("approver-agent", nil, "`ID=KEY`: like --agent, but for the key of a person who approves calls of the owner's agents; may be repeated")

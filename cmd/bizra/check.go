@@ -61,7 +61,7 @@ func runCheck(cmd *cobra.Command, args []string) error {
 	return err
 }
 
-func writeCheck(w io.Writer, j *govern.Judgement) {
+func writeCheck(w io.Writer, j *govern.Judgment) {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(w, "%-9s %s\n", name, fmt.Sprintf(format, args...))
 	}

@@ -40,7 +40,7 @@ type documentSummary struct {
 	Document        string `json:"document,omitempty"` // file that the command wrote
 }
 
-func summarise(d *federation.Document, written string) documentSummary {
+func summarize(d *federation.Document, written string) documentSummary {
 	n := len(d.Regions)
 	return documentSummary{
 		Name: d.Name, Version: d.Version, Digest: fmt.Sprintf("%x", d.Digest()), PolicyHash: d.Constitution.PolicyHash(),
@@ -82,7 +82,7 @@ The document lists the founding voters of each region. "bizra status" shows the 
 				return err
 			}
 			return show(cmd, d, func(w io.Writer) {
-				summarise(d, "").writeTo(w)
+				summarize(d, "").writeTo(w)
 				printRegions(w, d)
 			})
 		},

@@ -80,7 +80,7 @@ func runFederationAmend(cmd *cobra.Command, args []string) error {
 	if err := userfile.WriteDocument(out, next); err != nil {
 		return err
 	}
-	s := summarise(next, out)
+	s := summarize(next, out)
 	return show(cmd, struct {
 		documentSummary
 		Keys []string `json:"keys,omitempty"`

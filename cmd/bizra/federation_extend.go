@@ -50,7 +50,7 @@ func runFederationExtend(cmd *cobra.Command, args []string) error {
 	if err := f.Write(out); err != nil {
 		return err
 	}
-	s := summarise(f.Document, filepath.Join(out, home.FileDocument))
+	s := summarize(f.Document, filepath.Join(out, home.FileDocument))
 	return show(cmd, s, func(w io.Writer) {
 		s.writeTo(w)
 		fmt.Fprintf(w, "\nAn operator of the federation proposes it:  bizra federation propose %s --operator-key FILE\nWhen it is in force, start each node:      bizra node --home %s\n",

@@ -83,7 +83,7 @@ func runFederationNew(cmd *cobra.Command, _ []string) error {
 	if err := f.Write(out); err != nil {
 		return err
 	}
-	s := summarise(f.Document, filepath.Join(out, home.FileDocument))
+	s := summarize(f.Document, filepath.Join(out, home.FileDocument))
 	if s.FaultsTolerated == 0 && s.Regions > 1 {
 		note(cmd, "warning: with %d regions, a certificate needs all of them. With 4, one may be down.", s.Regions)
 	}

@@ -50,7 +50,7 @@ func runFederationPropose(cmd *cobra.Command, args []string) error {
 	}
 	if was.Digest() == next.Digest() {
 		note(cmd, "%s is in force already", path)
-		s := summarise(next, "")
+		s := summarize(next, "")
 		return show(cmd, s, s.writeTo)
 	}
 	if err := was.CheckSuccessor(next); err != nil {

@@ -17,7 +17,7 @@ import (
 func TestAgentsRunOnlyListedCommands(t *testing.T) {
 	listed := strings.Split("agent list,agent show,approvals,audit,bundle,check,child list,config check,config example,constitution default,constitution explain,"+
 		"constitution lint,constitution test,dev,doctor,events,federation show,federation status,hook flush,hook status,"+
-		"hook test,keygen,log,log agents,log show,market epochs,market holders,market licences,market show,models why,node,pattern list,pattern show,peers,"+
+		"hook test,keygen,log,log agents,log show,market epochs,market holders,market licenses,market show,models why,node,pattern list,pattern show,peers,"+
 		"replay,session history,session list,session open,session show,session step,status,submit,verify,version,help", ",")
 	root, j := newRootCommand(), govern.NewJudge(govern.DefaultPolicy())
 	allows := func(args []string) bool {

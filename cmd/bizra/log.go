@@ -92,7 +92,7 @@ func callQuery(cmd *cobra.Command, from calls) (q client.ActivityQuery, err erro
 	}
 	if c := agentcli.Lookup(q.Agent); c != nil {
 		q.Agent = c.Agent
-	} else if _, local := from.(*calllog.Log); local && q.Agent != "" { // the name may be misspelt
+	} else if _, local := from.(*calllog.Log); local && q.Agent != "" { // the name may be misspelled
 		known, err := from.List(cmd.Context(), client.ActivityQuery{Agent: q.Agent, Limit: 1})
 		if err == nil && len(known.Calls) == 0 {
 			err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra log agents`", q.Agent, agentcli.Names())

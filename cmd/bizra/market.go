@@ -16,15 +16,15 @@ import (
 
 func newMarketCommand() *cobra.Command {
 	return group("market", "Show and use the compute market of a region",
-		`A licence is the right of an owner to some units of a resource. Its holder declares a price, pays 5 % of it
+		`A license is the right of an owner to some units of a resource. Its holder declares a price, pays 5 % of it
 in tax for each hour, and must sell it to anybody who pays that price. Steps of sessions that name data.resource need one.
 Amounts are in credits, such as 2.5; docs/reference/market.md has the rules.`,
 		`  bizra market show
   bizra market pay acme 500 --operator-key operators/eu.key    # out of the treasury
   bizra market issue gpu 4 --price 20 --key builder.key --agent-id builder
-  bizra market licences --resource gpu
+  bizra market licenses --resource gpu
   bizra market buy 7 --price 25 --key builder.key --agent-id builder`,
-		newMarketShowCommand(), newMarketHoldersCommand(), newMarketLicencesCommand(), newMarketEpochsCommand(),
+		newMarketShowCommand(), newMarketHoldersCommand(), newMarketLicensesCommand(), newMarketEpochsCommand(),
 		newMarketIssueCommand(), newMarketReassessCommand(), newMarketBuyCommand(), newMarketReleaseCommand(), newMarketPayCommand())
 }
 
@@ -46,7 +46,7 @@ func printMarket(w io.Writer, m *client.Market) {
 	fmt.Fprintf(w, "Gini\t%s (limit %s after each epoch, alert at %s)\n", share(m.Gini), share(m.GiniLimit), share(m.GiniAlert))
 	fmt.Fprintf(w, "epochs\t%d settled, the next with the first proof after %s\n", m.Epoch, m.NextEpoch)
 	if m.Holders > 0 { // otherwise any price passes
-		fmt.Fprintf(w, "newcomer\ta first licence always passes the Gini limit at a price from %s to %s credits\n", credits(m.Newcomer.Least), credits(m.Newcomer.Sure))
+		fmt.Fprintf(w, "newcomer\ta first license always passes the Gini limit at a price from %s to %s credits\n", credits(m.Newcomer.Least), credits(m.Newcomer.Sure))
 	}
 	fmt.Fprintf(w, "as of\t%s\n", describe.LogTime(m.LogTime.String()))
 	fmt.Fprintln(w, "\nRESOURCE\tUNITS\tLICENSED\tFREE\tCREDITS A UNIT")
@@ -76,9 +76,9 @@ func newMarketHoldersCommand() *cobra.Command {
 				return page.Next, err
 			})
 		}, func(w io.Writer, all *client.Holders) {
-			fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tTAX PAID UNTIL\tLICENCES")
+			fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tTAX PAID UNTIL\tLICENSES")
 			for _, h := range all.Holders {
-				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", h.Owner, credits(h.Balance), credits(h.Declared), h.Taxed, cmp.Or(numbers(h.Licences), "-"))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", h.Owner, credits(h.Balance), credits(h.Declared), h.Taxed, cmp.Or(numbers(h.Licenses), "-"))
 			}
 		}),
 	})
@@ -91,42 +91,42 @@ func numbers(list []int64) string {
 	return strings.Trim(strings.ReplaceAll(fmt.Sprint(list), " ", ", "), "[]")
 }
 
-func newMarketLicencesCommand() *cobra.Command {
+func newMarketLicensesCommand() *cobra.Command {
 	c := readFlags(&cobra.Command{
-		Use: "licences", Short: "List the licences and their prices", Args: takes(),
-		Long: "licences lists what can be bought, the cheapest unit first.", Example: "  bizra market licences --resource gpu",
-		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Licences, error) {
+		Use: "licenses", Short: "List the licenses and their prices", Args: takes(),
+		Long: "licenses lists what can be bought, the cheapest unit first.", Example: "  bizra market licenses --resource gpu",
+		RunE: reads(func(cmd *cobra.Command, c *client.Client, _ []string) (*client.Licenses, error) {
 			resource := textFlag(cmd, "resource")
 			if _, ok := market.ParseResource(resource); resource != "" && !ok {
 				return nil, usagef("--resource %q: %s", resource, resourceNames())
 			}
-			all := &client.Licences{Licences: []client.Licence{}}
+			all := &client.Licenses{Licenses: []client.License{}}
 			for from := new(int64); from != nil; {
-				page, err := c.Licences(cmd.Context(), *from, client.PageItemsMax)
+				page, err := c.Licenses(cmd.Context(), *from, client.PageItemsMax)
 				if err != nil {
 					return nil, err
 				}
-				for _, l := range page.Licences {
+				for _, l := range page.Licenses {
 					if resource == "" || l.Resource == resource {
-						all.Licences = append(all.Licences, l)
+						all.Licenses = append(all.Licenses, l)
 					}
 				}
 				from = page.Next
 			}
-			unitPrice := func(l client.Licence) float64 { return float64(l.Price) / float64(l.Quantity) }
-			slices.SortStableFunc(all.Licences, func(a, b client.Licence) int {
+			unitPrice := func(l client.License) float64 { return float64(l.Price) / float64(l.Quantity) }
+			slices.SortStableFunc(all.Licenses, func(a, b client.License) int {
 				return cmp.Or(strings.Compare(a.Resource, b.Resource), cmp.Compare(unitPrice(a), unitPrice(b)))
 			})
 			return all, nil
-		}, printLicences),
+		}, printLicenses),
 	})
-	c.Flags().String("resource", "", "list only licences for this resource")
+	c.Flags().String("resource", "", "list only licenses for this resource")
 	return c
 }
 
-func printLicences(w io.Writer, all *client.Licences) {
-	fmt.Fprintln(w, "LICENCE\tRESOURCE\tUNITS\tPRICE\tA UNIT\tOWNER\tLAPSES")
-	for _, l := range all.Licences {
+func printLicenses(w io.Writer, all *client.Licenses) {
+	fmt.Fprintln(w, "LICENSE\tRESOURCE\tUNITS\tPRICE\tA UNIT\tOWNER\tLAPSES")
+	for _, l := range all.Licenses {
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\n", l.Number, l.Resource, l.Quantity, credits(l.Price), credits(l.Price/l.Quantity), l.Owner, l.Lapses)
 	}
 }

@@ -30,19 +30,19 @@ func creditsFlag(cmd *cobra.Command, name string) (micro int64, given bool) {
 func neededPrice(c *cobra.Command) *cobra.Command {
 	addCreditsFlag(c, "price", "`credits` at which you would sell it")
 	checkFirst(c, func() error {
-		_, err := need(c, "price", "declare the price in credits at which you would sell the licence; you pay 5 % of it in tax each hour")
+		_, err := need(c, "price", "declare the price in credits at which you would sell the license; you pay 5 % of it in tax each hour")
 		return err
 	})
 	return c
 }
 
-// creditsOrPrice returns the amount in a flag, or the present price of a licence if the flag is missing.
-func creditsOrPrice(cmd *cobra.Command, c *client.Client, name string, licence int64) (int64, error) {
+// creditsOrPrice returns the amount in a flag, or the present price of a license if the flag is missing.
+func creditsOrPrice(cmd *cobra.Command, c *client.Client, name string, license int64) (int64, error) {
 	if amount, given := creditsFlag(cmd, name); given {
 		return amount, nil
 	}
-	l, err := c.Licence(cmd.Context(), licence)
-	return l.Price, ifNotFound(err, "there is no licence %d: `bizra market licences` lists all licences", licence)
+	l, err := c.License(cmd.Context(), license)
+	return l.Price, ifNotFound(err, "there is no license %d: `bizra market licenses` lists all licenses", license)
 }
 
 // trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for its result.
@@ -61,13 +61,13 @@ func trade(cmd *cobra.Command, c *client.Client, a operate.Action, describe func
 	return done(cmd, r, "%s", describe(cmp.Or(r.Market, &client.Trade{})))
 }
 
-// onLicence makes a command that acts on the licence in its argument.
-func onLicence(c *cobra.Command, step func(cmd *cobra.Command, c *client.Client, number int64) error) *cobra.Command {
-	c.Args = takes("a licence")
+// onLicense makes a command that acts on the license in its argument.
+func onLicense(c *cobra.Command, step func(cmd *cobra.Command, c *client.Client, number int64) error) *cobra.Command {
+	c.Args = takes("a license")
 	c.RunE = onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 		number, err := strconv.ParseInt(args[0], 10, 64)
 		if err != nil || number < 0 {
-			return usagef("%q is not the number of a licence: `bizra market licences` lists the numbers", args[0])
+			return usagef("%q is not the number of a license: `bizra market licenses` lists the numbers", args[0])
 		}
 		return step(cmd, c, number)
 	})
@@ -75,7 +75,7 @@ func onLicence(c *cobra.Command, step func(cmd *cobra.Command, c *client.Client,
 }
 
 func newMarketIssueCommand() *cobra.Command {
-	return neededPrice(tradeFlags(&cobra.Command{Use: "issue RESOURCE UNITS --price CREDITS --key FILE", Short: "Get a licence for free units, at the region's price", Args: takes("a resource", "units"),
+	return neededPrice(tradeFlags(&cobra.Command{Use: "issue RESOURCE UNITS --price CREDITS --key FILE", Short: "Get a license for free units, at the region's price", Args: takes("a resource", "units"),
 		Example: "  bizra market issue gpu 4 --price 20 --key builder.key --agent-id builder",
 		RunE: onNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
 			if _, ok := market.ParseResource(args[0]); !ok {
@@ -87,13 +87,13 @@ func newMarketIssueCommand() *cobra.Command {
 			}
 			price, _ := creditsFlag(cmd, "price")
 			return trade(cmd, c, operate.Issue(args[0], units, price), func(t *client.Trade) string {
-				return fmt.Sprintf("licence %d for %d units of %s: paid %s credits, and anybody may now buy it for %s", *cmp.Or(t.Licence, new(int64)), units, args[0], credits(t.Paid), credits(price))
+				return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anybody may now buy it for %s", *cmp.Or(t.License, new(int64)), units, args[0], credits(t.Paid), credits(price))
 			})
 		})}))
 }
 
 func newMarketReassessCommand() *cobra.Command {
-	c := onLicence(&cobra.Command{Use: "reassess LICENCE --key FILE", Short: "Declare a new price for a licence, or renew it at the old one",
+	c := onLicense(&cobra.Command{Use: "reassess LICENSE --key FILE", Short: "Declare a new price for a license, or renew it at the old one",
 		Example: "  bizra market reassess 7 --key builder.key --agent-id builder             # the same price for another day\n  bizra market reassess 7 --price 25 --key builder.key --agent-id builder"},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
 			price, err := creditsOrPrice(cmd, c, "price", number)
@@ -101,7 +101,7 @@ func newMarketReassessCommand() *cobra.Command {
 				return err
 			}
 			return trade(cmd, c, operate.Reassess(number, price), func(*client.Trade) string {
-				return fmt.Sprintf("licence %d is priced at %s credits", number, credits(price))
+				return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
 			})
 		})
 	addCreditsFlag(c, "price", "`credits` at which you would sell it (default: as before)")
@@ -109,7 +109,7 @@ func newMarketReassessCommand() *cobra.Command {
 }
 
 func newMarketBuyCommand() *cobra.Command {
-	c := onLicence(&cobra.Command{Use: "buy LICENCE --price CREDITS --key FILE", Short: "Buy a licence from its holder, who cannot refuse",
+	c := onLicense(&cobra.Command{Use: "buy LICENSE --price CREDITS --key FILE", Short: "Buy a license from its holder, who cannot refuse",
 		Example: "  bizra market buy 7 --price 25 --key builder.key --agent-id builder\n  bizra market buy 7 --max-price 30 --price 25 --key builder.key --agent-id builder"},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
 			price, _ := creditsFlag(cmd, "price")
@@ -118,7 +118,7 @@ func newMarketBuyCommand() *cobra.Command {
 				return err
 			}
 			return trade(cmd, c, operate.Buy(number, limit, price), func(t *client.Trade) string {
-				return fmt.Sprintf("licence %d: paid %s credits, and anybody may now buy it for %s", number, credits(t.Paid), credits(price))
+				return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s", number, credits(t.Paid), credits(price))
 			})
 		})
 	addCreditsFlag(neededPrice(c), "max-price", "maximum of `credits` to pay for it (default: its current price)")
@@ -126,9 +126,9 @@ func newMarketBuyCommand() *cobra.Command {
 }
 
 func newMarketReleaseCommand() *cobra.Command {
-	return onLicence(&cobra.Command{Use: "release LICENCE --key FILE", Short: "Give a licence back, without payment", Example: "  bizra market release 7 --key builder.key --agent-id builder"},
+	return onLicense(&cobra.Command{Use: "release LICENSE --key FILE", Short: "Give a license back, without payment", Example: "  bizra market release 7 --key builder.key --agent-id builder"},
 		func(cmd *cobra.Command, c *client.Client, number int64) error {
-			return trade(cmd, c, operate.Release(number), func(*client.Trade) string { return fmt.Sprintf("licence %d is given back", number) })
+			return trade(cmd, c, operate.Release(number), func(*client.Trade) string { return fmt.Sprintf("license %d is given back", number) })
 		})
 }
 

@@ -16,7 +16,7 @@ import (
 
 func newModelsShareCommand() *cobra.Command {
 	c := &cobra.Command{Use: "share MODEL --listen MULTIADDR", Short: "Offer a model to the agents of your region", Args: takes("a model"),
-		Long: `share serves one of your models to registered agents whose owner has a licence for inference, and signs a receipt for each answer.
+		Long: `share serves one of your models to registered agents whose owner has a license for inference, and signs a receipt for each answer.
 It runs until you stop it. Others must be able to reach its address, because there is no relay. docs/guides/pool.md is the guide.`,
 		Example: "  bizra models share smol --listen /ip4/0.0.0.0/tcp/4430", RunE: runModelsShare}
 	c.Flags().StringArray("listen", nil, "`multiaddr` to listen on, such as /ip4/0.0.0.0/tcp/4430; may be repeated")
@@ -42,7 +42,7 @@ func runModelsShare(cmd *cobra.Command, args []string) error {
 	}
 	region := g.Connect(client.Config{RetriesMax: 3, UserAgent: userAgent()})
 	if _, err := region.Market(cmd.Context()); err != nil {
-		return ifNotFound(err, "your region has no market, so nobody can get a licence: `bizra join` one that has, or ask its operator for `bizra federation amend --market-supply`")
+		return ifNotFound(err, "your region has no market, so nobody can get a license: `bizra join` one that has, or ask its operator for `bizra federation amend --market-supply`")
 	}
 	offer, err := pool.NewOffer(cmd.Context(), backendsOf(g), args[0])
 	if err != nil {

@@ -70,7 +70,7 @@ func (p *receiptPrinter) writeGates(r *client.Receipt, env *pci.Envelope, line f
 	}
 	line(verdict, fmt.Sprintf("%s, by %s", subject(env), env.Sender.AgentID))
 	e := entryOf(r, env)
-	for _, name := range []string{"proof", "claims", "NTU", "rules", "FATE", "step", "budget", "licence"} { // in the order in which a proof meets them
+	for _, name := range []string{"proof", "claims", "NTU", "rules", "FATE", "step", "budget", "license"} { // in the order in which a proof meets them
 		gate := client.Gate(strings.ToLower(name))
 		found := describe.Found(e, gate).String()
 		if gate != stop {

@@ -27,7 +27,7 @@ func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
 		receipt client.Receipt
 		gates   string
 	}{
-		{client.Receipt{Index: new(int64), Details: scored}, "proof✓ claims✓ rules✓ FATE✓ step✓ budget✓ licence✓"},
+		{client.Receipt{Index: new(int64), Details: scored}, "proof✓ claims✓ rules✓ FATE✓ step✓ budget✓ license✓"},
 		{client.Receipt{Code: pci.RejectNonceReplay}, "proof✗"},
 		{client.Receipt{Code: pci.RejectSNRBelowMin, Index: new(int64)}, "proof✓ claims✗"},
 		{client.Receipt{Code: pci.RejectStateMismatch, Index: new(int64)}, "proof✓ claims✓ step✗"},
@@ -35,7 +35,7 @@ func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
 		{client.Receipt{Code: pci.RejectFateViolation, Index: new(int64), Details: scored}, "proof✓ claims✓ rules✓ FATE✗"},
 		{client.Receipt{Code: pci.RejectInvariantFailed, Index: new(int64), Details: scored}, "proof✓ claims✓ rules✓ FATE✓ step✗"},
 		{client.Receipt{Code: pci.RejectBudgetExceeded, Index: new(int64), Details: scored}, "proof✓ claims✓ rules✓ FATE✓ step✓ budget✗"},
-		{client.Receipt{Code: pci.RejectADLInvalidTx, Index: new(int64), Details: scored}, "proof✓ claims✓ rules✓ FATE✓ step✓ budget✓ licence✗"},
+		{client.Receipt{Code: pci.RejectADLInvalidTx, Index: new(int64), Details: scored}, "proof✓ claims✓ rules✓ FATE✓ step✓ budget✓ license✗"},
 	} {
 		var out strings.Builder
 		c.receipt.Message = "First sentence. Advice\x1b[2J."

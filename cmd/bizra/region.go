@@ -31,7 +31,7 @@ Stop the node first. The command gets missing entries from other nodes of the re
 continue, and asks you. Entries that were only on the lost disks are gone. They may include acknowledged proofs.
 Repeat the revocations, erasures and changes of the federation document that were among them.
 
-Start the node afterwards, and add voters ("bizra voter add").
+Start the node afterward, and add voters ("bizra voter add").
 
 The region needs new keys, because nobody knows what the lost voters signed. If the federation has no other region, it gets them
 at once. Otherwise the region accepts proofs, but signs nothing until the other regions readmit it: see "bizra region readmit".
@@ -111,7 +111,7 @@ func runRegionReadmit(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	return showf(cmd, summarise(next, out),
+	return showf(cmd, summarize(next, out),
 		"document     %s, version %d\nkeeps        the first %d entries of the ledger, which are certified\nnew keys     in %s\n\nAn operator of another region proposes it:  bizra federation propose %s --operator-key FILE\n",
 		out, next.Version, keeps.Entries, dir, format.Shell(out))
 }

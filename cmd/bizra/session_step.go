@@ -39,7 +39,7 @@ func newSessionStepCommand() *cobra.Command {
 	c := &cobra.Command{Use: "step SESSION --key FILE", Short: "Submit a step of a session to the gates, as a signed proof", Args: takes("a session"),
 		Long: `step describes what an agent is about to do, signs that as a transition of the session, and submits it. It does not run anything.
 
-The region judges the step: first the scores that the agent claims, then the rules, FATE, the budget and the licence. FATE needs a
+The region judges the step: first the scores that the agent claims, then the rules, FATE, the budget and the license. FATE needs a
 complete description: --description, and either --command or --operation with --input.
 
 The rules judge the effects that the step claims. Those of a command are derived from it. For another operation, name them with
@@ -67,7 +67,7 @@ is first recorded as validated. To record that it failed, or to end the session,
 	restrict(c, "task", c.Flags().String("task", "transform", "kind of task, which chooses the tier of the budget"), "it must be one of "+budget.TaskNames(),
 		func(name string) bool { _, ok := budget.ParseTask(name); return ok })
 	restrict(c, "tokens", c.Flags().Int64("tokens", 0, "tokens to charge to the budget"), "it must not be negative", atLeast[int64](0))
-	c.Flags().String("resource", "", "`NAME=UNITS` that the step needs a licence for, such as gpu=2")
+	c.Flags().String("resource", "", "`NAME=UNITS` that the step needs a license for, such as gpu=2")
 	c.Flags().String("approver-key", "", "key `file` of an operator or approver who approves this step once, if a rule asks for a person")
 	restrict(c, "to", c.Flags().String("to", "", "take exactly one step, to this `state`"),
 		"it must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated",

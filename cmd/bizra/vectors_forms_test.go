@@ -231,7 +231,7 @@ func (f *forger) outcomes() {
 			`"over":{"asked":10,"left":9,"part":"tokens"},"task":"echo","tier":"nano"},"beyond":{"limit":1,"value":9007199254740993}`,
 		`"fate":null`, `"fate":{"composite":1.5e-09,"gaps":[{"composite":0.9,"dimension":"ethics","gain":0.0001,"least":0.0,"missing":true,"part":"snr","required":true,"words":["a"]}],` +
 			`"passed":false,"scores":{"accountability":1.0,"ethics":0.5,"fidelity":1.0,"transparency":1.0},"threshold":0.95,"weakest":"ethics"}`,
-		`"ntu":null`, `"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"licence":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
+		`"ntu":null`, `"ntu":{"belief":0.5,"entropy":1.0,"potential":0.5},"market":{"lapsed":[1],"license":null,"paid_micro":1,"revoked":[],"tax_micro":0}`,
 		`"ruling":null`, `"ruling":{"approval":"","approver":"","decision":"ask","effect":{"does":"send","labels":["large","production"],"lost":false,"what":"money","where":"remote","whole":false},` +
 			`"rule":"payment"},"unlicensed":{"asked":1,"held":0,"owner":"o","resource":"gpu"}`,
 	}

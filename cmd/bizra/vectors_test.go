@@ -187,7 +187,7 @@ func (f *forger) entries() {
 		{"an entry with another index", "entry", `"index":1`, `"index":2`},
 		{"an entry that is ahead", "", `{"envelope"`, `{"ahead":1,"envelope"`},
 		{"an entry that is ahead by 0", "entry", `{"envelope"`, `{"ahead":0,"envelope"`},
-		{"an outcome with an unknown member", "entry", `"code":0`, `"code":0,"colour":0`},
+		{"an outcome with an unknown member", "entry", `"code":0`, `"code":0,"color":0`},
 		{"a head that is not the digest of the proof", "entry", `"region":"a","session":"s1"`, `"region":"a","session":"s2"`},
 		{"a proof that the agent did not sign", "signature", `"region":"a","session":"s1"`, `"region":"a","session":"s2"`},
 	} {

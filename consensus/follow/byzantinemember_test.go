@@ -60,10 +60,10 @@ func TestAByzantineMemberDoesNotKeepAnother(t *testing.T) {
 // answers. It must then detect entries that the region never committed, even if their signatures are valid.
 func TestAnHourWithoutVoters(t *testing.T) {
 	for name, c := range map[string]struct {
-		neighbour func(o *origin) *origin
-		misled    bool
+		neighbor func(o *origin) *origin
+		misled   bool
 	}{
-		"an honest neighbour": {func(o *origin) *origin { return o.grow(50).seal().grow(5) }, false},
+		"an honest neighbor": {func(o *origin) *origin { return o.grow(50).seal().grow(5) }, false},
 		"a forged entry": {func(o *origin) *origin {
 			o.grow(50).seal().grow(5).opened = 1000
 			return o.grow(1)
@@ -72,12 +72,12 @@ func TestAnHourWithoutVoters(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, n *mesh) {
 				fed := openFed()
-				honest, neighbour := newOrigin(t, fed, "a").grow(50).seal().grow(5), c.neighbour(newOrigin(t, fed, "a"))
+				honest, neighbor := newOrigin(t, fed, "a").grow(50).seal().grow(5), c.neighbor(newOrigin(t, fed, "a"))
 				cutOff(n)
-				n.add("m1", serves(neighbour.server()))
+				n.add("m1", serves(neighbor.server()))
 				r := start(t, fed, n, voters(n))
 				pass(time.Hour)
-				sameAs(t, neighbour, r.replica)
+				sameAs(t, neighbor, r.replica)
 				if s := r.f.Status(); s.Peer != "m1" || s.Votes || !slices.Equal(r.f.Suspects(), []peer.ID{"m1"}) {
 					t.Fatalf("it follows %+v, suspects %v", s, r.f.Suspects())
 				}

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// TestPausedMirror checks that a paused copy does not grow, can still be read, and catches up afterwards.
+// TestPausedMirror checks that a paused copy does not grow, can still be read, and catches up afterward.
 func TestPausedMirror(t *testing.T) {
 	for _, standby := range []bool{false, true} {
 		bubble(t, func(t *testing.T, n *mesh) {
@@ -54,7 +54,7 @@ func TestPausedMirror(t *testing.T) {
 			after(pauseCheck)
 			full.Store(false)
 			if st := after(3 * pauseCheck); st.Size != size() || st.Paused != "" || st.Rebuilt != 0 {
-				t.Errorf("standby %v: afterwards: %+v, want %d entries", standby, st, size())
+				t.Errorf("standby %v: afterward: %+v, want %d entries", standby, st, size())
 			}
 			closeMirrors(t, s)
 		})

@@ -91,7 +91,7 @@ func TestSecurityAMirrorLeavesAPeerThatDoesNotReproduceACheckpoint(t *testing.T)
 	}
 }
 
-// TestALongCatchUpLosesNoHonestPeer: the only peer that runs needs several turns to reach the checkpoint. Afterwards the copy stays with it.
+// TestALongCatchUpLosesNoHonestPeer: the only peer that runs needs several turns to reach the checkpoint. Afterward the copy stays with it.
 func TestALongCatchUpLosesNoHonestPeer(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		fed := openFed()

@@ -169,7 +169,7 @@ func TestAMirrorThatCannotBeReadStandingBy(t *testing.T) {
 	})
 }
 
-// TestAStandbyWhoseDiskFails checks that a standby says why it cannot be opened, tries less and less often, and catches up afterwards.
+// TestAStandbyWhoseDiskFails checks that a standby says why it cannot be opened, tries less and less often, and catches up afterward.
 func TestAStandbyWhoseDiskFails(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		s := newStandingBy(t, n)

@@ -67,7 +67,7 @@ func (r *replica) recordCertificate() error {
 	return r.recordCertificateLocked()
 }
 
-// close closes the state. Certificates that gossip brings afterwards are ignored.
+// close closes the state. Certificates that gossip brings afterward are ignored.
 func (r *replica) close() error {
 	r.applying.Lock()
 	r.ended = true

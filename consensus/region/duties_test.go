@@ -43,7 +43,7 @@ func TestARegionThatWasIdleIsSealed(t *testing.T) {
 }
 
 // TestWithheldSealsAreTriedRarely checks that seals without certificates do not fill the log of an isolated region, and that
-// normal sealing resumes afterwards.
+// normal sealing resumes afterward.
 func TestWithheldSealsAreTriedRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, nil)

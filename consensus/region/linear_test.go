@@ -287,8 +287,8 @@ func (c *caller) decided(id string, op porcupine.Operation, steps []linear.Step,
 	}
 }
 
-// enrol registers the agent of every client with a first proof.
-func (l *linearRun) enrol(callers []*caller) {
+// enroll registers the agent of every client with a first proof.
+func (l *linearRun) enroll(callers []*caller) {
 	leader := l.c.leader()
 	for _, c := range callers {
 		l.c.submit(leader, c.agent, fmt.Sprintf("warm-%d", c.number))
@@ -371,7 +371,7 @@ func TestLinearizable(t *testing.T) {
 	for i := range callers {
 		callers[i] = l.caller(i, seed)
 	}
-	l.enrol(callers)
+	l.enroll(callers)
 	var clients sync.WaitGroup
 	for _, c := range callers {
 		clients.Go(c.run)
@@ -504,7 +504,7 @@ func TestStaleReadsAreFoundOut(t *testing.T) {
 	for i := range callers {
 		callers[i] = l.caller(i, seed)
 	}
-	l.enrol(callers)
+	l.enroll(callers)
 	for round := range 20 {
 		var clients sync.WaitGroup
 		l.stop.Store(false)

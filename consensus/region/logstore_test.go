@@ -100,7 +100,7 @@ func TestAlign(t *testing.T) {
 	at := &pointer{Index: 10, Term: 3}
 	for name, c := range map[string]struct {
 		logs        []*raft.Log
-		first, last uint64 // afterwards
+		first, last uint64 // afterward
 		term        uint64 // returned for the boundary
 	}{
 		"empty":                           {nil, 0, 0, 3},

@@ -11,8 +11,8 @@ import (
 
 // overlappedLog lets a leader send entries to the other voters while its own disk is still writing them
 // (docs/design/decisions/0016). To Raft, a write returns at once. Two rules make that safe:
-//   - Raft gets another voter's acknowledgement only after this disk has the entries too (transport, pipeline). A
-//     leader without other voters needs no acknowledgement, and does not overlap.
+//   - Raft gets another voter's acknowledgment only after this disk has the entries too (transport, pipeline). A
+//     leader without other voters needs no acknowledgment, and does not overlap.
 //   - A node that no longer leads cannot read an entry before it is on its disk (logStore.GetLog), so it acknowledges
 //     no entry that it may lose.
 type overlappedLog struct {

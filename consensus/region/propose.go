@@ -206,7 +206,7 @@ func (r *Region) RaiseVersion(version int64, program string) error {
 	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeRaise(stamp, version, program) })
 }
 
-// StepDocument commits the region's next step towards the next federation document; see [fsm.EncodeDocumentStep].
+// StepDocument commits the region's next step toward the next federation document; see [fsm.EncodeDocumentStep].
 func (r *Region) StepDocument(s *fsm.DocumentStep, document []byte) error {
 	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeDocumentStep(stamp, s, document) })
 }

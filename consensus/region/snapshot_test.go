@@ -320,7 +320,7 @@ func TestCrashWhileReceiving(t *testing.T) {
 		default:
 			t.Errorf("crash at %s: entries %q, pointer %+v", at, got, p)
 		}
-		// Afterwards, the snapshot can be received as usual.
+		// Afterward, the snapshot can be received as usual.
 		if err := l.receive(index, stream); err != nil {
 			t.Errorf("crash at %s: receive again: %v", at, err)
 		}

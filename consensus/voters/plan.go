@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// operation is a step towards the wanted voters.
+// operation is a step toward the wanted voters.
 type operation string
 
 const (

@@ -25,7 +25,7 @@ type panel struct {
 
 type query struct{ expr, legend string }
 
-// limit is the color of values from a number upwards. Values below the first limit are green, or red if high values are good.
+// limit is the color of values from a number upward. Values below the first limit are green, or red if high values are good.
 type limit struct {
 	from  float64
 	color string
@@ -124,11 +124,11 @@ func economics() board {
 	return board{name: "economics", title: "bizra: Economics", about: "Is the compute market fair, and are there units left? Regions without a market show nothing.", panels: []panel{
 		{title: "Gini coefficient", question: "Do a few owners hold most of the declared value? Each hourly settlement brings the coefficient down to 0.35.", unit: units.Short, limits: []limit{{0.35, "orange"}, {0.4, "red"}},
 			queries: []query{{`max by (region) (bizra_market_gini{region=~"$region"})`, "{{region}}"}}},
-		{title: "Market activity", question: "How often do owners buy, price or release licences, or pay?", unit: units.OpsPerSecond,
+		{title: "Market activity", question: "How often do owners buy, price or release licenses, or pay?", unit: units.OpsPerSecond,
 			queries: []query{{`sum by (region) (rate(bizra_fsm_trades_total{region=~"$region"}[$__rate_interval]))`, "{{region}}"}}},
 		{title: "Holders", question: "How many owners take part?", unit: units.Short,
 			queries: []query{{`max by (region) (bizra_market_holders{region=~"$region"})`, "{{region}}"}}},
-		{title: "Units under licence", question: "Which resource is sold out? Raise its capacity or its price with the next federation document.", unit: units.PercentUnit, limits: []limit{{0.9, "orange"}},
+		{title: "Units under license", question: "Which resource is sold out? Raise its capacity or its price with the next federation document.", unit: units.PercentUnit, limits: []limit{{0.9, "orange"}},
 			queries: []query{{`max by (region, resource) (bizra_market_units_issued{region=~"$region"} / bizra_market_units_capacity{region=~"$region"})`, "{{region}} {{resource}}"}}},
 		{title: "Price of a free unit", question: "What does a newcomer pay for a unit that nobody holds, in credits?", unit: units.Short,
 			queries: []query{{`max by (region, resource) (bizra_market_unit_price_credits{region=~"$region"})`, "{{region}} {{resource}}"}}},
@@ -138,7 +138,7 @@ func economics() board {
 				{`max by (region) (bizra_market_pot_credits{region=~"$region"})`, "{{region}} pot"},
 				{`max by (region) (bizra_market_supply_credits{region=~"$region"} - bizra_market_treasury_credits{region=~"$region"} - bizra_market_pot_credits{region=~"$region"})`, "{{region}} owners"},
 			}},
-		{title: "Declared value", question: "How much do holders say that their licences are worth, in credits?", unit: units.Short,
+		{title: "Declared value", question: "How much do holders say that their licenses are worth, in credits?", unit: units.Short,
 			queries: []query{{`max by (region) (bizra_market_declared_credits{region=~"$region"})`, "{{region}}"}}},
 	}}
 }

@@ -158,7 +158,7 @@ func (m *mapping) effects() []effect.Effect {
 		}
 		effects = append(effects, one)
 	}
-	return effect.Normalise(effects)
+	return effect.Normalize(effects)
 }
 
 // Report lists the failed results, one in each line, and counts the others. ok is true if none failed.

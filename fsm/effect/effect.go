@@ -172,7 +172,7 @@ func list(values []string) string {
 	return strings.Join(values[:len(values)-1], ", ") + " or " + values[len(values)-1]
 }
 
-// Compare defines the order in which [Normalise] sorts effects.
+// Compare defines the order in which [Normalize] sorts effects.
 func Compare(a, b Effect) int {
 	return cmp.Or(cmp.Compare(a.Does, b.Does), cmp.Compare(a.What, b.What), cmp.Compare(a.Where, b.Where),
 		compareBool(a.Whole, b.Whole), compareBool(a.Lost, b.Lost), cmp.Compare(a.Labels, b.Labels))
@@ -206,8 +206,8 @@ func compareBool(a, b bool) int {
 	return 1
 }
 
-// Normalise returns the effects sorted and without duplicates, as a proof needs them. It does not limit their number.
-func Normalise(effects []Effect) []Effect {
+// Normalize returns the effects sorted and without duplicates, as a proof needs them. It does not limit their number.
+func Normalize(effects []Effect) []Effect {
 	sorted := slices.Clone(effects)
 	slices.SortFunc(sorted, Compare)
 	return slices.Compact(sorted)
@@ -228,7 +228,7 @@ func (e Effect) Members() map[string]any {
 	return m
 }
 
-// Read reads the optional member "effects" of an object: at most [Max] effects, sorted and distinct as [Normalise] returns them.
+// Read reads the optional member "effects" of an object: at most [Max] effects, sorted and distinct as [Normalize] returns them.
 // It reports faults to the object. A missing member gives nil. An empty array gives an empty slice that is not nil: the call was
 // examined and has no effects.
 func Read(o *pci.Object) []Effect {

@@ -25,7 +25,7 @@ func read(t *testing.T, text string) ([]effect.Effect, error) {
 func TestRead(t *testing.T) {
 	deletion := effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "billing production"}
 	reading := effect.Effect{Does: "read", What: "files", Where: "project"}
-	want := effect.Normalise([]effect.Effect{reading, deletion, reading})
+	want := effect.Normalize([]effect.Effect{reading, deletion, reading})
 	text, err := json.Marshal(map[string]any{"effects": want})
 	if err != nil {
 		t.Fatal(err)

@@ -172,7 +172,7 @@ func (p *Policy) gaps(o *Operation) []Gap {
 		g.Required = !passed
 		passed = passed || p.Passes(bestComposite)
 		now = then
-		// A description is also metadata, so afterwards "metadata" gains nothing.
+		// A description is also metadata, so afterward "metadata" gains nothing.
 		if g.Gain > 0 {
 			list = append(list, g)
 		}

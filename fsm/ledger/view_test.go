@@ -275,7 +275,7 @@ func TestVerifyProgressAndCancel(t *testing.T) {
 		}
 	})
 	if !errors.Is(err, context.Canceled) {
-		t.Errorf("a cancelled Verify returns %v", err)
+		t.Errorf("a canceled Verify returns %v", err)
 	}
 	if err := view.Verify(t.Context(), func(int64, []byte) error { return errStop }, nil); !errors.Is(err, errStop) {
 		t.Errorf("the visitor's error became %v", err)

@@ -13,28 +13,28 @@ type Action interface {
 	apply(s *step, by Actor) error
 }
 
-// Issue creates a licence for free units. The market's price for them is independent of the declared price.
+// Issue creates a license for free units. The market's price for them is independent of the declared price.
 type Issue struct {
 	Resource Resource
 	Quantity int64 // units, 1 to [QuantityMax]
 	Price    int64 // declared, micro-credits, [Credit] to [ValueMax]
 }
 
-// Reassess declares a new price for a licence, or confirms the old one. The licence then lasts for another [LapseMillis].
+// Reassess declares a new price for a license, or confirms the old one. The license then lasts for another [LapseMillis].
 type Reassess struct {
-	Licence int64
+	License int64
 	Price   int64 // declared, micro-credits
 }
 
-// Buy takes a licence over from its holder, who cannot refuse, at the declared price.
+// Buy takes a license over from its holder, who cannot refuse, at the declared price.
 type Buy struct {
-	Licence int64
+	License int64
 	Limit   int64 // highest price that the buyer accepts, micro-credits
 	Price   int64 // declared by the buyer, micro-credits
 }
 
-// Release returns a licence to the market without compensation.
-type Release struct{ Licence int64 }
+// Release returns a license to the market without compensation.
+type Release struct{ License int64 }
 
 // Pay moves credits from the actor to another owner.
 type Pay struct {
@@ -50,11 +50,11 @@ type Grant struct {
 
 // StepResult is the result of a step.
 type StepResult struct {
-	Licence int64   // issued, reassessed, bought or released; 0 for [Pay] and [Grant]
+	License int64   // issued, reassessed, bought or released; 0 for [Pay] and [Grant]
 	Paid    int64   // micro-credits that changed hands, without tax
 	Tax     int64   // tax paid by the accounts that the step changed, micro-credits
-	Lapsed  []int64 // licences of these accounts that had lapsed
-	Revoked []int64 // licences of these accounts whose tax could not be paid
+	Lapsed  []int64 // licenses of these accounts that had lapsed
+	Revoked []int64 // licenses of these accounts whose tax could not be paid
 }
 
 // Apply takes one step at a log time. If the market refuses it, the error is a [*RefusedError] and nothing has changed. Other errors are
@@ -131,8 +131,8 @@ func (i Issue) apply(s *step, by Actor) error {
 	if free := s.m.rules.Capacity[i.Resource] - s.head.Issued[i.Resource]; i.Quantity > free {
 		return beyond(ReasonSoldOut, i.Quantity, max(free, 0))
 	}
-	if s.head.Licences >= LicencesTotalMax {
-		return refuse(ReasonLicencesTotalMax)
+	if s.head.Licenses >= LicensesTotalMax {
+		return refuse(ReasonLicensesTotalMax)
 	}
 	cost := s.m.rules.UnitPrice[i.Resource] * i.Quantity
 	if cost > a.holder.Balance {
@@ -141,10 +141,10 @@ func (i Issue) apply(s *step, by Actor) error {
 	a.holder.Balance -= cost
 	s.head.Treasury += cost
 	s.head.Issued[i.Resource] += i.Quantity
-	s.outcome.Paid, s.outcome.Licence = cost, s.head.Next
-	s.give(a, Licence{Number: s.head.Next, Resource: i.Resource, Quantity: i.Quantity, Price: i.Price, IssuedMillis: s.now, DeclaredMillis: s.now})
+	s.outcome.Paid, s.outcome.License = cost, s.head.Next
+	s.give(a, License{Number: s.head.Next, Resource: i.Resource, Quantity: i.Quantity, Price: i.Price, IssuedMillis: s.now, DeclaredMillis: s.now})
 	s.head.Next++
-	s.head.Licences++
+	s.head.Licenses++
 	return s.admit(a, before, false)
 }
 
@@ -152,7 +152,7 @@ func (r Reassess) apply(s *step, by Actor) error {
 	if err := checkPrice(by, r.Price); err != nil {
 		return err
 	}
-	a, at, err := s.own(by, r.Licence)
+	a, at, err := s.own(by, r.License)
 	if err != nil {
 		return err
 	}
@@ -160,14 +160,14 @@ func (r Reassess) apply(s *step, by Actor) error {
 	if err != nil {
 		return err
 	}
-	l := a.licences[at]
+	l := a.licenses[at]
 	l.Price, l.DeclaredMillis = r.Price, s.now
 	s.give(a, l)
-	s.outcome.Licence = r.Licence
+	s.outcome.License = r.License
 	return s.admit(a, before, false)
 }
 
-// own returns the actor's account and the position of a licence in it.
+// own returns the actor's account and the position of a license in it.
 func (s *step) own(by Actor, number int64) (*account, int, error) {
 	a, err := s.settled(by.Owner)
 	if err != nil {
@@ -176,12 +176,12 @@ func (s *step) own(by Actor, number int64) (*account, int, error) {
 	if at := a.find(number); at >= 0 {
 		return a, at, nil
 	}
-	l, found, err := s.m.Licence(number)
+	l, found, err := s.m.License(number)
 	switch {
 	case err != nil:
 		return nil, 0, err
 	case !found || l.Owner == by.Owner: // it was the actor's, and ended when the account was settled
-		return nil, 0, refuse(ReasonLicenceUnknown)
+		return nil, 0, refuse(ReasonLicenseUnknown)
 	default:
 		return nil, 0, refuse(ReasonNotHolder)
 	}
@@ -195,14 +195,14 @@ func (b Buy) apply(s *step, by Actor) error {
 	if err != nil {
 		return err
 	}
-	l, found, err := s.m.Licence(b.Licence)
+	l, found, err := s.m.License(b.License)
 	switch {
 	case err != nil:
 		return err
 	case !found:
-		return refuse(ReasonLicenceUnknown)
+		return refuse(ReasonLicenseUnknown)
 	case l.Owner == by.Owner:
-		return refuse(ReasonOwnLicence)
+		return refuse(ReasonOwnLicense)
 	}
 	seller, err := s.settled(l.Owner)
 	if err != nil {
@@ -212,10 +212,10 @@ func (b Buy) apply(s *step, by Actor) error {
 	if err != nil {
 		return err
 	}
-	at := seller.find(b.Licence)
+	at := seller.find(b.License)
 	switch {
 	case at < 0:
-		return refuse(ReasonLicenceUnknown)
+		return refuse(ReasonLicenseUnknown)
 	case l.Price > b.Limit:
 		return beyond(ReasonPriceRose, l.Price, max(b.Limit, 0))
 	case l.Price > buyer.holder.Balance:
@@ -223,23 +223,23 @@ func (b Buy) apply(s *step, by Actor) error {
 	}
 	buyer.holder.Balance -= l.Price
 	seller.holder.Balance += l.Price
-	s.outcome.Paid, s.outcome.Licence = l.Price, b.Licence
-	seller.licences = append(seller.licences[:at], seller.licences[at+1:]...)
+	s.outcome.Paid, s.outcome.License = l.Price, b.License
+	seller.licenses = append(seller.licenses[:at], seller.licenses[at+1:]...)
 	seller.updateRecord()
 	l.Price, l.DeclaredMillis = b.Price, s.now
 	s.give(buyer, l)
-	return s.admit(buyer, before, len(seller.licences) == 0)
+	return s.admit(buyer, before, len(seller.licenses) == 0)
 }
 
 func (r Release) apply(s *step, by Actor) error {
-	a, at, err := s.own(by, r.Licence)
+	a, at, err := s.own(by, r.License)
 	if err != nil {
 		return err
 	}
-	s.drop(&a.licences[at])
-	a.licences = append(a.licences[:at], a.licences[at+1:]...)
+	s.drop(&a.licenses[at])
+	a.licenses = append(a.licenses[:at], a.licenses[at+1:]...)
 	a.updateRecord()
-	s.outcome.Licence = r.Licence
+	s.outcome.License = r.License
 	return nil
 }
 

@@ -84,7 +84,7 @@ func wantRefused(t testing.TB, err error, want market.Reason) {
 	}
 }
 
-func TestLifeOfALicence(t *testing.T) {
+func TestLifeOfALicense(t *testing.T) {
 	m := bootstrap(t, plenty())
 	grant(t, m, start, "ann", 100)
 	grant(t, m, start, "ben", 100)
@@ -93,21 +93,21 @@ func TestLifeOfALicence(t *testing.T) {
 		t.Errorf("paid %d, left %d", o.Paid, balance(t, m, "ann"))
 	}
 	// Half an hour of tax: 5 % of 20 credits an hour.
-	o = must(t, m, start+hour/2, by("ann"), market.Reassess{Licence: o.Licence, Price: 10 * credit})
+	o = must(t, m, start+hour/2, by("ann"), market.Reassess{License: o.License, Price: 10 * credit})
 	if o.Tax != credit/2 || m.Head().Pot != credit/2 {
 		t.Errorf("tax %d, pot %d", o.Tax, m.Head().Pot)
 	}
 	if units, err := m.Units(start+hour/2, "ann", market.GPU); err != nil || units != 3 {
 		t.Errorf("ann may use %d units (%v)", units, err)
 	}
-	o = must(t, m, start+hour/2+hour/10, by("ben"), market.Buy{Licence: o.Licence, Limit: 10 * credit, Price: 12 * credit})
+	o = must(t, m, start+hour/2+hour/10, by("ben"), market.Buy{License: o.License, Limit: 10 * credit, Price: 12 * credit})
 	if o.Tax != credit/20 || o.Paid != 10*credit {
 		t.Errorf("tax %d, paid %d", o.Tax, o.Paid)
 	}
 	if a, b := balance(t, m, "ann"), balance(t, m, "ben"); a != 107*credit-credit/2-credit/20 || b != 90*credit {
 		t.Errorf("ann has %d, ben %d", a, b)
 	}
-	if l, ok, err := m.Licence(o.Licence); err != nil || !ok || l.Owner != "ben" || l.Price != 12*credit || l.IssuedMillis != start || l.LapsesMillis() != start+hour/2+hour/10+market.LapseMillis {
+	if l, ok, err := m.License(o.License); err != nil || !ok || l.Owner != "ben" || l.Price != 12*credit || l.IssuedMillis != start || l.LapsesMillis() != start+hour/2+hour/10+market.LapseMillis {
 		t.Errorf("%+v, %v, %v", l, ok, err)
 	}
 	// Ben is the only holder at the end of the hour, so he gets all the tax.
@@ -115,7 +115,7 @@ func TestLifeOfALicence(t *testing.T) {
 	if tax := 12 * int64(credit) * 5 / 100 * 4 / 10; s.Tax != tax || s.PaidOut != tax+credit/2+credit/20 || s.Each != s.PaidOut || m.Head().Pot != 0 {
 		t.Errorf("%+v", s)
 	}
-	must(t, m, start+hour, by("ben"), market.Release{Licence: o.Licence})
+	must(t, m, start+hour, by("ben"), market.Release{License: o.License})
 	if h := m.Head(); h.Issued[market.GPU] != 0 || m.Gini().Holders() != 0 {
 		t.Errorf("after the release: %+v", h)
 	}
@@ -136,7 +136,7 @@ func TestLapseAndRevocation(t *testing.T) {
 	}
 	// The poor owner keeps three credits. With its share of the tax, that is enough for each single hour, but not for a whole day.
 	must(t, m, start, by("poor"), market.Pay{To: "careful", Amount: 96 * credit})
-	must(t, m, start+hour-1, by("careful"), market.Reassess{Licence: 2, Price: 10 * credit})
+	must(t, m, start+hour-1, by("careful"), market.Reassess{License: 2, Price: 10 * credit})
 	lapses := int64(start + market.LapseMillis)
 	for _, c := range []struct{ now, idle, poor int64 }{{lapses - 1, 1, 0}, {lapses, 0, 0}} {
 		if units, err := m.Units(c.now, "idle", market.CPU); err != nil || units != c.idle {
@@ -154,11 +154,11 @@ func TestLapseAndRevocation(t *testing.T) {
 	if got := balance(t, m, "poor"); got != 0 {
 		t.Errorf("the poor one owed more than it had, and has %d", got)
 	}
-	_, err := m.Apply(lapses, by("idle"), market.Reassess{Licence: 0, Price: credit})
-	wantRefused(t, err, market.ReasonLicenceUnknown)
+	_, err := m.Apply(lapses, by("idle"), market.Reassess{License: 0, Price: credit})
+	wantRefused(t, err, market.ReasonLicenseUnknown)
 }
 
-// TestRefusals uses a market in which ann has licence 0 and ben has licence 1, each at 10 credits. It checks that every reason
+// TestRefusals uses a market in which ann has license 0 and ben has license 1, each at 10 credits. It checks that every reason
 // occurs with its code, and that a refused step changes nothing.
 func TestRefusals(t *testing.T) {
 	long := strings.Repeat("x", market.OwnerBytesMax+1)
@@ -177,27 +177,27 @@ func TestRefusals(t *testing.T) {
 		{market.ReasonResource, pci.RejectADLInvalidTx, by("ann"), market.Issue{Resource: market.ResourceCount, Quantity: 1, Price: credit}},
 		{market.ReasonQuantity, pci.RejectADLInvalidTx, by("ann"), market.Issue{Quantity: 0, Price: 10 * credit}},
 		{market.ReasonQuantity, pci.RejectADLInvalidTx, by("ann"), market.Issue{Quantity: market.QuantityMax + 1, Price: 10 * credit}},
-		{market.ReasonPriceDust, pci.RejectADLDustAmount, by("ann"), market.Reassess{Licence: 0, Price: credit - 1}},
-		{market.ReasonPrice, pci.RejectADLInvalidTx, by("ann"), market.Reassess{Licence: 0, Price: market.ValueMax + 1}},
+		{market.ReasonPriceDust, pci.RejectADLDustAmount, by("ann"), market.Reassess{License: 0, Price: credit - 1}},
+		{market.ReasonPrice, pci.RejectADLInvalidTx, by("ann"), market.Reassess{License: 0, Price: market.ValueMax + 1}},
 		{market.ReasonSoldOut, pci.RejectADLInvalidTx, by("ann"), market.Issue{Quantity: 1_000_000, Price: 10 * credit}},
 		{market.ReasonBalance, pci.RejectADLNegativeHolding, by("ann"), market.Issue{Quantity: 1000, Price: 10 * credit}},
-		{market.ReasonBalance, pci.RejectADLNegativeHolding, by("cid"), market.Buy{Licence: 0, Limit: market.ValueMax, Price: 10 * credit}},
+		{market.ReasonBalance, pci.RejectADLNegativeHolding, by("cid"), market.Buy{License: 0, Limit: market.ValueMax, Price: 10 * credit}},
 		{market.ReasonBalance, pci.RejectADLNegativeHolding, by("ann"), market.Pay{To: "cid", Amount: 100 * credit}},
 		{market.ReasonTreasury, pci.RejectADLNegativeHolding, market.Actor{}, market.Grant{To: "cid", Amount: 1_000_000_000 * credit}},
-		{market.ReasonLicenceUnknown, pci.RejectADLInvalidTx, by("ann"), market.Reassess{Licence: 7, Price: 10 * credit}},
-		{market.ReasonLicenceUnknown, pci.RejectADLInvalidTx, by("ann"), market.Buy{Licence: -1, Limit: 10 * credit, Price: 10 * credit}},
-		{market.ReasonNotHolder, pci.RejectADLInvalidTx, by("ann"), market.Reassess{Licence: 1, Price: 10 * credit}},
-		{market.ReasonNotHolder, pci.RejectADLInvalidTx, by("ann"), market.Release{Licence: 1}},
-		{market.ReasonOwnLicence, pci.RejectADLInvalidTx, by("ann"), market.Buy{Licence: 0, Limit: 10 * credit, Price: 10 * credit}},
-		{market.ReasonPriceRose, pci.RejectADLInvalidTx, by("ann"), market.Buy{Licence: 1, Limit: 10*credit - 1, Price: 10 * credit}},
+		{market.ReasonLicenseUnknown, pci.RejectADLInvalidTx, by("ann"), market.Reassess{License: 7, Price: 10 * credit}},
+		{market.ReasonLicenseUnknown, pci.RejectADLInvalidTx, by("ann"), market.Buy{License: -1, Limit: 10 * credit, Price: 10 * credit}},
+		{market.ReasonNotHolder, pci.RejectADLInvalidTx, by("ann"), market.Reassess{License: 1, Price: 10 * credit}},
+		{market.ReasonNotHolder, pci.RejectADLInvalidTx, by("ann"), market.Release{License: 1}},
+		{market.ReasonOwnLicense, pci.RejectADLInvalidTx, by("ann"), market.Buy{License: 0, Limit: 10 * credit, Price: 10 * credit}},
+		{market.ReasonPriceRose, pci.RejectADLInvalidTx, by("ann"), market.Buy{License: 1, Limit: 10*credit - 1, Price: 10 * credit}},
 		{market.ReasonValueMax, pci.RejectADLInvalidTx, by("ann"), market.Issue{Quantity: 1, Price: market.ValueMax}},
 		{market.ReasonOwnAccount, pci.RejectADLInvalidTx, by("ann"), market.Pay{To: "ann", Amount: credit}},
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, by("ann"), market.Pay{To: "cid", Amount: credit - 1}},
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, by("ann"), market.Pay{To: "cid", Amount: -credit}},
 		{market.ReasonPaymentDust, pci.RejectADLDustAmount, market.Actor{}, market.Grant{To: "cid", Amount: 0}},
-		{market.ReasonFloor, pci.RejectADLDustAmount, by("ann"), market.Reassess{Licence: 0, Price: 1428571}}, // a quarter of the mean is 10/7 credits
-		{market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"), market.Reassess{Licence: 0, Price: 60 * credit}},
-		{market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"), market.Buy{Licence: 1, Limit: 10 * credit, Price: 10 * credit}},
+		{market.ReasonFloor, pci.RejectADLDustAmount, by("ann"), market.Reassess{License: 0, Price: 1428571}}, // a quarter of the mean is 10/7 credits
+		{market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"), market.Reassess{License: 0, Price: 60 * credit}},
+		{market.ReasonGini, pci.RejectADLGiniExceeded, by("ann"), market.Buy{License: 1, Limit: 10 * credit, Price: 10 * credit}},
 	} {
 		t.Run(fmt.Sprintf("%s %+v", c.reason, c.action), func(t *testing.T) {
 			m := bootstrap(t, plenty())
@@ -230,15 +230,15 @@ func TestEdges(t *testing.T) {
 	name := strings.Repeat("x", market.OwnerBytesMax)
 	grant(t, m, start, name, 1_000_000)
 	must(t, m, start, market.Actor{Owner: name, Ihsan: market.IhsanMin}, market.Issue{Quantity: 1, Price: credit})
-	for i := 1; i < market.LicencesMax; i++ {
+	for i := 1; i < market.LicensesMax; i++ {
 		must(t, m, start, by(name), market.Issue{Quantity: 1, Price: credit})
 	}
 	_, err := m.Apply(start, by(name), market.Issue{Quantity: 1, Price: credit})
-	wantRefused(t, err, market.ReasonLicencesMax)
-	for i := range int64(market.LicencesMax - 1) {
-		must(t, m, start, by(name), market.Release{Licence: i})
+	wantRefused(t, err, market.ReasonLicensesMax)
+	for i := range int64(market.LicensesMax - 1) {
+		must(t, m, start, by(name), market.Release{License: i})
 	}
-	must(t, m, start, by(name), market.Reassess{Licence: market.LicencesMax - 1, Price: market.ValueMax})
+	must(t, m, start, by(name), market.Reassess{License: market.LicensesMax - 1, Price: market.ValueMax})
 	grant(t, m, start, "ann", 1)
 	must(t, m, start, by(name), market.Pay{To: "ann", Amount: credit})
 	if err := m.Audit(); err != nil {
@@ -273,12 +273,12 @@ func TestGiniGate(t *testing.T) {
 	declare("d", 28)
 	declare("e", 28)
 	// The coefficient rises and the owner ends above the mean, but the limit is not exceeded: allowed.
-	must(t, m, start, by("a"), market.Reassess{Licence: 0, Price: 110 * credit})
+	must(t, m, start, by("a"), market.Reassess{License: 0, Price: 110 * credit})
 	if m.Gini().Exceeds(market.GiniLimitPercent) {
 		t.Fatalf("the Gini is %v", m.Gini().Float64())
 	}
 	// The coefficient rises above the limit, and the owner ends above the mean: refused.
-	_, err := m.Apply(start, by("a"), market.Reassess{Licence: 0, Price: 160 * credit})
+	_, err := m.Apply(start, by("a"), market.Reassess{License: 0, Price: 160 * credit})
 	wantRefused(t, err, market.ReasonGini)
 	// The coefficient rises above the limit, but the newcomer ends below the mean: allowed.
 	for i := range 4 {
@@ -291,9 +291,9 @@ func TestGiniGate(t *testing.T) {
 		t.Fatalf("the Gini is %v", m.Gini().Float64())
 	}
 	// The coefficient is above the limit and the owner ends above the mean, but the coefficient falls: allowed.
-	must(t, m, start, by("a"), market.Reassess{Licence: 0, Price: 105 * credit})
+	must(t, m, start, by("a"), market.Reassess{License: 0, Price: 105 * credit})
 	// The coefficient is above the limit and rises, and the owner ends above the mean: refused.
-	_, err = m.Apply(start, by("a"), market.Reassess{Licence: 0, Price: 106 * credit})
+	_, err = m.Apply(start, by("a"), market.Reassess{License: 0, Price: 106 * credit})
 	wantRefused(t, err, market.ReasonGini)
 	// The epoch brings the coefficient within its limit, and lowers values no more than necessary.
 	s := epoch(t, m, start+hour)
@@ -308,7 +308,7 @@ func TestSoleHolderCanBeReplaced(t *testing.T) {
 	grant(t, m, start, "first", 100)
 	grant(t, m, start, "second", 100)
 	must(t, m, start, by("first"), market.Issue{Quantity: 1, Price: 20 * credit})
-	must(t, m, start, by("second"), market.Buy{Licence: 0, Limit: 20 * credit, Price: 50 * credit})
+	must(t, m, start, by("second"), market.Buy{License: 0, Limit: 20 * credit, Price: 50 * credit})
 }
 
 func TestOrderOfEpochsAndTime(t *testing.T) {

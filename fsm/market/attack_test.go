@@ -12,7 +12,7 @@ import (
 // crowd is the number of holders in a market under attack.
 const crowd = 100_000
 
-// town returns a market with honest holders that have one licence each, at prices of 5 to 15 credits.
+// town returns a market with honest holders that have one license each, at prices of 5 to 15 credits.
 func town(t testing.TB, honest int) *market.Market {
 	t.Helper()
 	const seed = 7
@@ -59,8 +59,8 @@ func TestAttackHoarder(t *testing.T) {
 	m := town(t, crowd)
 	grant(t, m, start, "hoarder", 100_000_000)
 	bought := 0
-	for i := int64(0); i < crowd && bought < market.LicencesMax; i++ {
-		if tries(t, m, start, by("hoarder"), market.Buy{Licence: i, Limit: market.ValueMax, Price: 20 * credit}) {
+	for i := int64(0); i < crowd && bought < market.LicensesMax; i++ {
+		if tries(t, m, start, by("hoarder"), market.Buy{License: i, Limit: market.ValueMax, Price: 20 * credit}) {
 			bought++
 		}
 	}
@@ -68,18 +68,18 @@ func TestAttackHoarder(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Find the highest value that the gate allows for one licence.
+	// Find the highest value that the gate allows for one license.
 	low, high := int64(credit), int64(market.ValueMax)
 	for low < high {
-		if middle := low + (high-low+1)/2; tries(t, m, start, by("hoarder"), market.Reassess{Licence: h.Licences[0], Price: middle}) {
+		if middle := low + (high-low+1)/2; tries(t, m, start, by("hoarder"), market.Reassess{License: h.Licenses[0], Price: middle}) {
 			low = middle
 		} else {
 			high = middle - 1
 		}
 	}
-	must(t, m, start, by("hoarder"), market.Reassess{Licence: h.Licences[0], Price: low})
+	must(t, m, start, by("hoarder"), market.Reassess{License: h.Licenses[0], Price: low})
 	g, before, had := m.Gini(), value(t, m, "hoarder"), balance(t, m, "hoarder")
-	t.Logf("bought %d licences; declares %.0f credits, %.1f %% of all, at a Gini of %v", bought, credits(before), 100*float64(before)/float64(g.Total()), g.Float64())
+	t.Logf("bought %d licenses; declares %.0f credits, %.1f %% of all, at a Gini of %v", bought, credits(before), 100*float64(before)/float64(g.Total()), g.Float64())
 	if bought == 0 || g.Exceeds(market.GiniLimitPercent) || g.Millionths() < 349_990 {
 		t.Errorf("the hoarder stopped at a Gini of %v", g.Float64())
 	}
@@ -142,7 +142,7 @@ func TestAttackReassess(t *testing.T) {
 	}
 	declare := func(now, price int64) (admitted int) {
 		for i := range gamers {
-			if tries(t, m, now, by(gamerName(i)), market.Reassess{Licence: honest + int64(i), Price: price}) {
+			if tries(t, m, now, by(gamerName(i)), market.Reassess{License: honest + int64(i), Price: price}) {
 				admitted++
 			}
 		}
@@ -174,7 +174,7 @@ func TestAttackReassess(t *testing.T) {
 		t.Errorf("an honest holder paid %d and received %d", paid, received)
 	}
 	// An owner may lower a value to which it was raised.
-	must(t, m, start+3*hour, by(honestName(0)), market.Reassess{Licence: 0, Price: 8 * credit})
+	must(t, m, start+3*hour, by(honestName(0)), market.Reassess{License: 0, Price: 8 * credit})
 }
 
 func gamerName(i int) string { return fmt.Sprintf("gamer %d", i) }
@@ -187,7 +187,7 @@ func BenchmarkReassess(b *testing.B) {
 	for b.Loop() {
 		owner := i * 7919 % crowd
 		price := 8*credit + i%(4*credit)
-		if _, err := m.Apply(start, by(honestName(int(owner))), market.Reassess{Licence: owner, Price: price}); err != nil {
+		if _, err := m.Apply(start, by(honestName(int(owner))), market.Reassess{License: owner, Price: price}); err != nil {
 			b.Fatal(err)
 		}
 		i++

@@ -11,13 +11,13 @@ type Settlement struct {
 	Tax     int64 // collected now
 	PaidOut int64 // to all holders together
 	Each    int64 // to each holder
-	Lapsed  int64 // licences that were not reassessed in time, or were removed to lower a holder's value
-	Revoked int64 // licences whose tax could not be paid
+	Lapsed  int64 // licenses that were not reassessed in time, or were removed to lower a holder's value
+	Revoked int64 // licenses whose tax could not be paid
 	Floor   int64 // lower declared values were raised to this
 	Lifted  int64 // holders whose value was raised
 	Cap     int64 // higher declared values were lowered to this; 0 if the Gini coefficient was within its limit
 	Lowered int64 // holders whose value was lowered
-	Before  Gini  // after removing licences that lapsed or were revoked
+	Before  Gini  // after removing licenses that lapsed or were revoked
 	After   Gini
 }
 
@@ -28,7 +28,7 @@ func (m *Market) due(nowMillis int64) int64 { return (nowMillis - m.head.StartMi
 
 // Epoch settles all epochs that have ended, in O(n log n) for n holders:
 //
-//  1. It collects the tax and removes licences that have lapsed or whose tax cannot be paid.
+//  1. It collects the tax and removes licenses that have lapsed or whose tax cannot be paid.
 //  2. It raises declared values below a quarter of the mean.
 //  3. It lowers declared values above a cap, the highest one that keeps the Gini coefficient within its limit.
 //  4. It pays out the tax since the last epoch in equal parts. The remainder stays for the next time.
@@ -67,7 +67,7 @@ func (m *Market) Epoch(nowMillis int64) (Settlement, error) {
 func (s *step) sorted() []int64 {
 	var values []int64
 	for _, a := range s.accounts {
-		if len(a.licences) > 0 {
+		if len(a.licenses) > 0 {
 			values = append(values, a.holder.Value)
 		}
 	}
@@ -94,7 +94,7 @@ func (s *step) level(result *Settlement) {
 	}
 	for _, a := range s.accounts {
 		switch value := a.holder.Value; {
-		case len(a.licences) == 0:
+		case len(a.licenses) == 0:
 		case value < result.Floor:
 			s.setValue(a, result.Floor)
 			result.Lifted++
@@ -105,18 +105,18 @@ func (s *step) level(result *Settlement) {
 	}
 }
 
-// setValue changes an account's prices so that they sum to total. If the total is too low for all licences, the latest ones lapse.
-// The remaining licences are not reassessed by this, so they lapse as before.
+// setValue changes an account's prices so that they sum to total. If the total is too low for all licenses, the latest ones lapse.
+// The remaining licenses are not reassessed by this, so they lapse as before.
 func (s *step) setValue(a *account, total int64) {
-	fit := min(len(a.licences), int(total/Credit))
-	for i := len(a.licences) - 1; i >= fit; i-- {
-		s.outcome.Lapsed = append(s.outcome.Lapsed, a.licences[i].Number)
-		s.drop(&a.licences[i])
+	fit := min(len(a.licenses), int(total/Credit))
+	for i := len(a.licenses) - 1; i >= fit; i-- {
+		s.outcome.Lapsed = append(s.outcome.Lapsed, a.licenses[i].Number)
+		s.drop(&a.licenses[i])
 	}
-	a.licences = a.licences[:fit]
-	redeclare(a.licences, total)
-	for _, l := range a.licences {
-		s.writes = append(s.writes, write{licence: l})
+	a.licenses = a.licenses[:fit]
+	redeclare(a.licenses, total)
+	for _, l := range a.licenses {
+		s.writes = append(s.writes, write{license: l})
 	}
 	a.updateRecord()
 }
@@ -124,7 +124,7 @@ func (s *step) setValue(a *account, total int64) {
 func (s *step) payOut(result *Settlement) {
 	var holders int64
 	for _, a := range s.accounts {
-		if len(a.licences) > 0 {
+		if len(a.licenses) > 0 {
 			holders++
 		}
 	}
@@ -135,7 +135,7 @@ func (s *step) payOut(result *Settlement) {
 	result.PaidOut = result.Each * holders
 	s.head.Pot -= result.PaidOut
 	for _, a := range s.accounts {
-		if len(a.licences) > 0 {
+		if len(a.licenses) > 0 {
 			a.holder.Balance += result.Each
 		}
 	}

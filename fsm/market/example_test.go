@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm/market"
 )
 
-// Two owners get licences, one of them buys the other's, and the tax is paid out after an hour.
+// Two owners get licenses, one of them buys the other's, and the tax is paid out after an hour.
 func Example() {
 	rules := market.Rules{Supply: 1_000_000 * market.Credit}
 	rules.UnitPrice[market.GPU] = 2 * market.Credit // price of free units
@@ -26,8 +26,8 @@ func Example() {
 		{market.Actor{}, market.Grant{To: "shop", Amount: 100 * market.Credit}},
 		{lab, market.Issue{Resource: market.GPU, Quantity: 4, Price: 20 * market.Credit}},
 		{lab, market.Issue{Resource: market.GPU, Quantity: 2, Price: 10 * market.Credit}},
-		{shop, market.Buy{Licence: 0, Limit: 20 * market.Credit, Price: 24 * market.Credit}},
-		{lab, market.Reassess{Licence: 1, Price: 500 * market.Credit}}, // too much for one of two holders
+		{shop, market.Buy{License: 0, Limit: 20 * market.Credit, Price: 24 * market.Credit}},
+		{lab, market.Reassess{License: 1, Price: 500 * market.Credit}}, // too much for one of two holders
 	} {
 		_, err := m.Apply(0, step.by, step.action)
 		var refusal *market.RefusedError

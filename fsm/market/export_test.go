@@ -11,7 +11,7 @@ func (m *Market) Holder(owner string) (Holder, bool, error) {
 	if err != nil {
 		return h, false, fmt.Errorf("market: read holder %q: %w", owner, err)
 	}
-	h.Licences = slices.Clone(h.Licences)
+	h.Licenses = slices.Clone(h.Licenses)
 	return h, found, nil
 }
 

@@ -11,15 +11,15 @@ func (s *step) gini() (Gini, error) {
 // baseline is the situation before a step, after its accounts were settled.
 type baseline struct {
 	gini     Gini
-	newcomer bool // the gainer held no licence
+	newcomer bool // the gainer held no license
 }
 
 func (s *step) baseline(gainer *account) (baseline, error) {
 	g, err := s.gini()
-	return baseline{gini: g, newcomer: len(gainer.licences) == 0}, err
+	return baseline{gini: g, newcomer: len(gainer.licenses) == 0}, err
 }
 
-// admit is the gate. It checks what the gainer of a step has declared. emptied reports whether the seller has no licence left.
+// admit is the gate. It checks what the gainer of a step has declared. emptied reports whether the seller has no license left.
 //
 // Such a seller still counts as a holder with value 0; otherwise buying others out would look like more equality. The exception is the
 // mean for newcomers: a newcomer takes the seller's place, and could otherwise never enter a market with one holder.
@@ -28,8 +28,8 @@ func (s *step) admit(gainer *account, before baseline, emptied bool) error {
 	switch {
 	case value > ValueMax:
 		return refuse(ReasonValueMax)
-	case len(gainer.licences) > LicencesMax:
-		return refuse(ReasonLicencesMax)
+	case len(gainer.licenses) > LicensesMax:
+		return refuse(ReasonLicensesMax)
 	}
 	after, err := s.gini()
 	if err != nil {

@@ -66,19 +66,19 @@ func firstOf(low, high int64, holds func(int64) bool) int64 {
 	return low
 }
 
-// redeclare changes the prices of licences so that they sum to total. Each licence keeps one credit. The rest is shared in proportion to
+// redeclare changes the prices of licenses so that they sum to total. Each license keeps one credit. The rest is shared in proportion to
 // what each had above one credit, and a remainder goes to the oldest of these. total must be enough for one credit each.
-func redeclare(licences []Licence, total int64) {
-	spare := total - int64(len(licences))*Credit
+func redeclare(licenses []License, total int64) {
+	spare := total - int64(len(licenses))*Credit
 	var above int64
-	for i := range licences {
-		above += licences[i].Price - Credit
+	for i := range licenses {
+		above += licenses[i].Price - Credit
 	}
 	remainder := spare
-	var shared []*Licence // licences that get a share
-	for i := range licences {
-		l := &licences[i]
-		share := spare / int64(len(licences))
+	var shared []*License // licenses that get a share
+	for i := range licenses {
+		l := &licenses[i]
+		share := spare / int64(len(licenses))
 		if above > 0 {
 			share = proportion(spare, l.Price-Credit, above)
 		}

@@ -96,20 +96,20 @@ func TestFloorIsTheLeast(t *testing.T) {
 
 func TestRedeclare(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		n := rapid.IntRange(1, LicencesMax).Draw(t, "licences")
-		licences := make([]Licence, n)
+		n := rapid.IntRange(1, LicensesMax).Draw(t, "licenses")
+		licenses := make([]License, n)
 		var was, value int64
-		for i := range licences {
-			licences[i].Price = Credit + rapid.SampledFrom([]int64{0, 1, 7, Credit, ValueMax / LicencesMax / 2}).Draw(t, "price")
-			value += licences[i].Price
+		for i := range licenses {
+			licenses[i].Price = Credit + rapid.SampledFrom([]int64{0, 1, 7, Credit, ValueMax / LicensesMax / 2}).Draw(t, "price")
+			value += licenses[i].Price
 		}
 		total := rapid.Int64Range(int64(n)*Credit, value).Draw(t, "total")
-		before := slices.Clone(licences)
-		redeclare(licences, total)
-		for i := range licences {
-			was += licences[i].Price
-			if licences[i].Price < Credit || licences[i].Price > before[i].Price {
-				t.Fatalf("licence %d goes from %d to %d", i, before[i].Price, licences[i].Price)
+		before := slices.Clone(licenses)
+		redeclare(licenses, total)
+		for i := range licenses {
+			was += licenses[i].Price
+			if licenses[i].Price < Credit || licenses[i].Price > before[i].Price {
+				t.Fatalf("license %d goes from %d to %d", i, before[i].Price, licenses[i].Price)
 			}
 		}
 		if was != total {
@@ -198,22 +198,22 @@ func TestHoldersMax(t *testing.T) {
 	}
 }
 
-func TestLicencesTotalMax(t *testing.T) {
+func TestLicensesTotalMax(t *testing.T) {
 	rules := Rules{Supply: 1000 * Credit}
 	rules.Capacity[CPU] = CapacityMax
 	m, err := Bootstrap(NewInMemory(), rules, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.head.Licences = LicencesTotalMax - 1
-	for i, want := range []Reason{"", ReasonLicencesTotalMax} {
+	m.head.Licenses = LicensesTotalMax - 1
+	for i, want := range []Reason{"", ReasonLicensesTotalMax} {
 		_, err := m.Apply(0, Actor{Owner: "one", Ihsan: 1}, Issue{CPU, 1, Credit})
 		var refusal *RefusedError
 		if errors.As(err, &refusal); want == "" && err != nil || want != "" && (refusal == nil || refusal.Reason != want) {
-			t.Errorf("licence %d: %v", LicencesTotalMax+i, err)
+			t.Errorf("license %d: %v", LicensesTotalMax+i, err)
 		}
 	}
-	if _, err := m.Apply(0, Actor{Owner: "one", Ihsan: 1}, Release{0}); err != nil || m.head.Licences != LicencesTotalMax-1 {
-		t.Errorf("%d licences after one was released: %v", m.head.Licences, err)
+	if _, err := m.Apply(0, Actor{Owner: "one", Ihsan: 1}, Release{0}); err != nil || m.head.Licenses != LicensesTotalMax-1 {
+		t.Errorf("%d licenses after one was released: %v", m.head.Licenses, err)
 	}
 }

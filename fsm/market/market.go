@@ -70,7 +70,7 @@ func Open(store Store, rules Rules) (*Market, error) {
 	m := &Market{store: store, rules: rules, head: head.clone()}
 	var values []int64
 	err = store.Holders(func(h Holder) error {
-		if len(h.Licences) > 0 {
+		if len(h.Licenses) > 0 {
 			values = append(values, h.Value)
 		}
 		return nil
@@ -86,7 +86,7 @@ func Open(store Store, rules Rules) (*Market, error) {
 	return m, nil
 }
 
-// Adopt applies new rules. Prices and capacities affect new licences only; a smaller capacity does not end existing ones. A change of
+// Adopt applies new rules. Prices and capacities affect new licenses only; a smaller capacity does not end existing ones. A change of
 // the supply goes to or comes from the treasury, which must hold enough. The errors are [ErrRules], [ErrTime] and those of the store.
 func (m *Market) Adopt(nowMillis int64, rules Rules) error {
 	if err := m.checkTime(nowMillis); err != nil {
@@ -150,16 +150,16 @@ func (m *Market) Admission() (least, sure int64) {
 	return max(Credit, (g.total+share-1)/share), g.total / g.holders
 }
 
-// Licence returns a licence after the last step, and false if there is none. It may have lapsed since.
-func (m *Market) Licence(number int64) (Licence, bool, error) {
-	l, found, err := m.store.Licence(number)
+// License returns a license after the last step, and false if there is none. It may have lapsed since.
+func (m *Market) License(number int64) (License, bool, error) {
+	l, found, err := m.store.License(number)
 	if err != nil {
-		return l, false, fmt.Errorf("market: read licence %d: %w", number, err)
+		return l, false, fmt.Errorf("market: read license %d: %w", number, err)
 	}
 	return l, found, nil
 }
 
-// Units returns how many units of a resource an owner may use at a log time. Licences that have lapsed by then, or whose tax cannot be
+// Units returns how many units of a resource an owner may use at a log time. Licenses that have lapsed by then, or whose tax cannot be
 // paid, do not count. The errors are [ErrTime] and those of the store.
 func (m *Market) Units(nowMillis int64, owner string, resource Resource) (int64, error) {
 	s, err := m.begin(nowMillis)
@@ -172,7 +172,7 @@ func (m *Market) Units(nowMillis int64, owner string, resource Resource) (int64,
 	}
 	s.settle(a)
 	var units int64
-	for _, l := range a.licences {
+	for _, l := range a.licenses {
 		if l.Resource == resource {
 			units += l.Quantity
 		}
@@ -187,30 +187,30 @@ func (m *Market) Audit() error {
 		return m.broken
 	}
 	credits := m.head.Treasury + m.head.Pot
-	issued, licences := make([]int64, ResourceCount), int64(0)
+	issued, licenses := make([]int64, ResourceCount), int64(0)
 	var values []int64
 	err := m.store.Holders(func(h Holder) error {
-		if h.TaxedMillis < 0 || h.TaxedMillis > m.head.TimeMillis || h.Balance < 0 || h.Balance == 0 && len(h.Licences) == 0 || len(h.Licences) > LicencesMax || !slices.IsSorted(h.Licences) {
-			return fmt.Errorf("%w: holder %q has %d micro-credits and licences %v", ErrRecords, h.Owner, h.Balance, h.Licences)
+		if h.TaxedMillis < 0 || h.TaxedMillis > m.head.TimeMillis || h.Balance < 0 || h.Balance == 0 && len(h.Licenses) == 0 || len(h.Licenses) > LicensesMax || !slices.IsSorted(h.Licenses) {
+			return fmt.Errorf("%w: holder %q has %d micro-credits and licenses %v", ErrRecords, h.Owner, h.Balance, h.Licenses)
 		}
 		credits += h.Balance
 		var value int64
-		for _, number := range h.Licences {
-			l, found, err := m.store.Licence(number)
+		for _, number := range h.Licenses {
+			l, found, err := m.store.License(number)
 			if err != nil {
-				return fmt.Errorf("market: read licence %d: %w", number, err)
+				return fmt.Errorf("market: read license %d: %w", number, err)
 			}
 			if !found || !l.inRange() || l.Owner != h.Owner || l.Number != number || number >= m.head.Next {
-				return fmt.Errorf("%w: holder %q has licence %d, which is %+v", ErrRecords, h.Owner, number, l)
+				return fmt.Errorf("%w: holder %q has license %d, which is %+v", ErrRecords, h.Owner, number, l)
 			}
 			value += l.Price
 			issued[l.Resource] += l.Quantity
-			licences++
+			licenses++
 		}
 		if value != h.Value {
 			return fmt.Errorf("%w: the prices of holder %q sum to %d, but its record says %d", ErrRecords, h.Owner, value, h.Value)
 		}
-		if len(h.Licences) > 0 {
+		if len(h.Licenses) > 0 {
 			values = append(values, value)
 		}
 		return nil
@@ -221,8 +221,8 @@ func (m *Market) Audit() error {
 	if credits != m.head.Supply {
 		return fmt.Errorf("%w: there are %d micro-credits instead of %d", ErrRecords, credits, m.head.Supply)
 	}
-	if !slices.Equal(issued, m.head.Issued) || licences != m.head.Licences {
-		return fmt.Errorf("%w: %d licences for %v units, but the head says %d for %v", ErrRecords, licences, issued, m.head.Licences, m.head.Issued)
+	if !slices.Equal(issued, m.head.Issued) || licenses != m.head.Licenses {
+		return fmt.Errorf("%w: %d licenses for %v units, but the head says %d for %v", ErrRecords, licenses, issued, m.head.Licenses, m.head.Issued)
 	}
 	if g, err := GiniOf(values); err != nil || g != m.values.gini {
 		return fmt.Errorf("%w: the Gini coefficient of the records is %+v, but in memory it is %+v", ErrRecords, g, m.values.gini)

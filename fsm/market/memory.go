@@ -10,12 +10,12 @@ type memory struct {
 	head         Head
 	bootstrapped bool
 	holders      map[string]Holder
-	licences     map[int64]Licence
+	licenses     map[int64]License
 }
 
 // NewInMemory creates an empty store in memory, for tests and simulations. Its methods never fail.
 func NewInMemory() Store {
-	return &memory{holders: map[string]Holder{}, licences: map[int64]Licence{}}
+	return &memory{holders: map[string]Holder{}, licenses: map[int64]License{}}
 }
 
 func (s *memory) Head() (Head, bool, error) { return s.head, s.bootstrapped, nil }
@@ -42,20 +42,20 @@ func (s *memory) DeleteHolder(owner string) error {
 
 func (s *memory) Holders(visit func(Holder) error) error { return visitAll(s.holders, visit) }
 
-func (s *memory) Licence(number int64) (Licence, bool, error) {
-	l, found := s.licences[number]
+func (s *memory) License(number int64) (License, bool, error) {
+	l, found := s.licenses[number]
 	return l, found, nil
 }
 
-func (s *memory) Licences(visit func(Licence) error) error { return visitAll(s.licences, visit) }
+func (s *memory) Licenses(visit func(License) error) error { return visitAll(s.licenses, visit) }
 
-func (s *memory) PutLicence(l Licence) error {
-	s.licences[l.Number] = l
+func (s *memory) PutLicense(l License) error {
+	s.licenses[l.Number] = l
 	return nil
 }
 
-func (s *memory) DeleteLicence(number int64) error {
-	delete(s.licences, number)
+func (s *memory) DeleteLicense(number int64) error {
+	delete(s.licenses, number)
 	return nil
 }
 

@@ -43,10 +43,10 @@ func (w *world) dump(t failer) string {
 	out := fmt.Sprintf("%+v\n", w.Head())
 	for _, h := range w.holders(t) {
 		out += fmt.Sprintf("%+v\n", h)
-		for _, n := range h.Licences {
-			l, _, err := w.Licence(n)
+		for _, n := range h.Licenses {
+			l, _, err := w.License(n)
 			if err != nil {
-				t.Fatalf("licence: %v", err)
+				t.Fatalf("license: %v", err)
 			}
 			out += fmt.Sprintf("  %+v\n", l)
 		}
@@ -62,9 +62,9 @@ func (w *world) copied(t failer) *world {
 	keep(store.PutHead(w.Head()))
 	for _, h := range w.holders(t) {
 		keep(store.PutHolder(h))
-		for _, n := range h.Licences {
-			l, _, err := w.Licence(n)
-			keep(errors.Join(err, store.PutLicence(l)))
+		for _, n := range h.Licenses {
+			l, _, err := w.License(n)
+			keep(errors.Join(err, store.PutLicense(l)))
 		}
 	}
 	m, err := market.Open(store, w.Rules())
@@ -81,7 +81,7 @@ func (w *world) check(t failer) {
 }
 
 // verdict is a second implementation of the gate. It returns the reason to refuse a declaration by the gainer, given the values
-// before and after it. A seller without licences has the value 0.
+// before and after it. A seller without licenses has the value 0.
 func verdict(t failer, before, after map[string]int64, gainer string) market.Reason {
 	gini := func(values map[string]int64, emptied bool) market.Gini {
 		var list []int64
@@ -112,11 +112,11 @@ func verdict(t failer, before, after map[string]int64, gainer string) market.Rea
 	}
 }
 
-// predict returns the verdict on an action. It is not sure if the affected accounts are about to lose licences.
+// predict returns the verdict on an action. It is not sure if the affected accounts are about to lose licenses.
 func (w *world) predict(t failer, owner string, action market.Action) (reason market.Reason, sure bool) {
 	before := map[string]int64{}
 	for _, h := range w.holders(t) {
-		if len(h.Licences) > 0 {
+		if len(h.Licenses) > 0 {
 			before[h.Owner] = h.Value
 		}
 	}
@@ -129,13 +129,13 @@ func (w *world) predict(t failer, owner string, action market.Action) (reason ma
 	case market.Issue:
 		after[owner] += a.Price
 	case market.Reassess:
-		l, found, _ := w.Licence(a.Licence)
+		l, found, _ := w.License(a.License)
 		if !found || l.Owner != owner {
 			return "", false
 		}
 		after[owner] += a.Price - l.Price
 	case market.Buy:
-		l, found, _ := w.Licence(a.Licence)
+		l, found, _ := w.License(a.License)
 		if !found || l.Owner == owner {
 			return "", false
 		}
@@ -153,8 +153,8 @@ func (w *world) predict(t failer, owner string, action market.Action) (reason ma
 		if h.Balance < h.Value/10 {
 			return "", false
 		}
-		for _, n := range h.Licences {
-			if l, _, _ := w.Licence(n); l.LapsesMillis() <= w.now {
+		for _, n := range h.Licenses {
+			if l, _, _ := w.License(n); l.LapsesMillis() <= w.now {
 				return "", false
 			}
 		}
@@ -162,21 +162,21 @@ func (w *world) predict(t failer, owner string, action market.Action) (reason ma
 	return verdict(t, before, after, owner), true
 }
 
-// someAction returns an action that the owner might take. If only a holder may take it, the licence is usually the owner's.
+// someAction returns an action that the owner might take. If only a holder may take it, the license is usually the owner's.
 func someAction(r *rand.Rand, w *world, owner string) market.Action {
 	least, sure := w.Admission()
 	price := pick(r, least, sure, least, sure, 3*sure, credit, credit-1, 200*credit, market.ValueMax, market.ValueMax+1, credit+r.Int64N(40*credit), credit+r.Int64N(9*credit))
 	some := r.Int64N(w.Head().Next + 1)
 	own := some
-	if h, _, _ := w.Holder(owner); len(h.Licences) > 0 && r.IntN(8) > 0 {
-		own = h.Licences[r.IntN(len(h.Licences))]
+	if h, _, _ := w.Holder(owner); len(h.Licenses) > 0 && r.IntN(8) > 0 {
+		own = h.Licenses[r.IntN(len(h.Licenses))]
 	}
 	resource := market.Resource(r.IntN(2))
 	to, amount := someOwner(r), r.Int64N(50*credit)
 	return pick[market.Action](r,
 		market.Issue{Resource: resource, Quantity: r.Int64N(3) + 1, Price: price}, market.Issue{Resource: market.GPU, Quantity: 1, Price: price},
-		market.Reassess{Licence: own, Price: price}, market.Reassess{Licence: own, Price: price}, market.Reassess{Licence: own, Price: price},
-		market.Buy{Licence: some, Limit: price, Price: price}, market.Buy{Licence: some, Limit: market.ValueMax, Price: price}, market.Release{Licence: own},
+		market.Reassess{License: own, Price: price}, market.Reassess{License: own, Price: price}, market.Reassess{License: own, Price: price},
+		market.Buy{License: some, Limit: price, Price: price}, market.Buy{License: some, Limit: market.ValueMax, Price: price}, market.Release{License: own},
 		market.Pay{To: to, Amount: amount}, market.Grant{To: to, Amount: amount},
 	)
 }
@@ -269,7 +269,7 @@ func (w *world) settle(t failer, did tally) {
 	w.check(t)
 	least := int64(market.ValueMax)
 	for _, h := range w.holders(t) {
-		if len(h.Licences) > 0 {
+		if len(h.Licenses) > 0 {
 			least = min(least, h.Value)
 		}
 	}
@@ -284,7 +284,7 @@ func (w *world) settle(t failer, did tally) {
 	did["paid out"] += int(min(s.PaidOut, 1))
 }
 
-// admit lets newcomers enter copies of the market: by issue if units are left, and by buying each licence.
+// admit lets newcomers enter copies of the market: by issue if units are left, and by buying each license.
 func (w *world) admit(t failer, did tally) {
 	least, sure := w.Admission()
 	if least > sure {
@@ -310,14 +310,14 @@ func (w *world) admit(t failer, did tally) {
 	g := w.Gini()
 	for _, h := range w.holders(t) {
 		if h.Balance < h.Value/10 {
-			continue // it may be about to lose its licences
+			continue // it may be about to lose its licenses
 		}
-		total, valid := g.Total(), []market.Licence{}
-		for _, n := range h.Licences {
-			if l, _, _ := w.Licence(n); l.LapsesMillis() > w.now {
+		total, valid := g.Total(), []market.License{}
+		for _, n := range h.Licenses {
+			if l, _, _ := w.License(n); l.LapsesMillis() > w.now {
 				valid = append(valid, l)
 			} else {
-				total -= l.Price // a purchase removes the seller's lapsed licences
+				total -= l.Price // a purchase removes the seller's lapsed licenses
 			}
 		}
 		for _, l := range valid {
@@ -333,8 +333,8 @@ func (w *world) admit(t failer, did tally) {
 			if others > 0 {
 				price = max(price, (total-l.Price)/others)
 			}
-			if err := enter(w.copied(t), market.Buy{Licence: l.Number, Limit: l.Price, Price: price}); err != nil {
-				t.Fatalf("a newcomer that buys licence %d for %d and declares %d: %v", l.Number, l.Price, price, err)
+			if err := enter(w.copied(t), market.Buy{License: l.Number, Limit: l.Price, Price: price}); err != nil {
+				t.Fatalf("a newcomer that buys license %d for %d and declares %d: %v", l.Number, l.Price, price, err)
 			}
 			did["newcomer bought"]++
 		}
@@ -353,16 +353,16 @@ func FuzzSteps(f *testing.F) {
 			if steps[4]&1 == 1 {
 				amount *= credit / 16
 			}
-			licence := int64(steps[2])
+			license := int64(steps[2])
 			w.now += int64(steps[5]) * int64(steps[5]) * 2000
 			if w.Due(w.now) {
 				w.settle(t, tally{})
 			}
 			action := [...]market.Action{
 				market.Issue{Resource: market.Resource(steps[2] % 8), Quantity: int64(steps[2]), Price: amount},
-				market.Reassess{Licence: licence, Price: amount},
-				market.Buy{Licence: licence, Limit: market.ValueMax, Price: amount},
-				market.Release{Licence: licence},
+				market.Reassess{License: license, Price: amount},
+				market.Buy{License: license, Limit: market.ValueMax, Price: amount},
+				market.Release{License: license},
 				market.Pay{To: other, Amount: amount},
 				market.Grant{To: other, Amount: amount * 16},
 			}[steps[0]%6]

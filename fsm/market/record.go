@@ -6,28 +6,28 @@ import "slices"
 type Head struct {
 	_           struct{} `cbor:",toarray"`
 	Supply      int64    // all credits
-	Treasury    int64    // credits that were not granted, or were paid for new licences
+	Treasury    int64    // credits that were not granted, or were paid for new licenses
 	Pot         int64    // tax that has not been paid out
 	StartMillis int64    // log time from which epochs count
 	TimeMillis  int64    // log time of the last step
 	Epoch       int64    // number of settled epochs
-	Next        int64    // number of the next licence
-	Licences    int64    // number of existing licences
+	Next        int64    // number of the next license
+	Licenses    int64    // number of existing licenses
 	Issued      []int64  // licensed units by resource
 }
 
-// Holder is the record of an owner with credits or licences.
+// Holder is the record of an owner with credits or licenses.
 type Holder struct {
 	_           struct{} `cbor:",toarray"`
 	Owner       string
 	Balance     int64   // micro-credits
-	Value       int64   // sum of the licences' prices, micro-credits
+	Value       int64   // sum of the licenses' prices, micro-credits
 	TaxedMillis int64   // log time up to which tax is paid
-	Licences    []int64 // numbers, ascending
+	Licenses    []int64 // numbers, ascending
 }
 
-// Licence is the right to use some units of a resource.
-type Licence struct {
+// License is the right to use some units of a resource.
+type License struct {
 	_              struct{} `cbor:",toarray"`
 	Number         int64    // in the order of issue, from 0
 	Owner          string
@@ -39,13 +39,13 @@ type Licence struct {
 }
 
 // inRange reports whether the values are in range. Sums over damaged records could overflow.
-func (l *Licence) inRange() bool {
+func (l *License) inRange() bool {
 	return l.Resource < ResourceCount && l.Quantity >= 1 && l.Quantity <= QuantityMax && l.Price >= Credit && l.Price <= ValueMax &&
 		l.DeclaredMillis >= 0 && l.DeclaredMillis <= timeMillisMax
 }
 
-// LapsesMillis returns the log time at which the licence lapses unless it is reassessed.
-func (l *Licence) LapsesMillis() int64 { return l.DeclaredMillis + LapseMillis }
+// LapsesMillis returns the log time at which the license lapses unless it is reassessed.
+func (l *License) LapsesMillis() int64 { return l.DeclaredMillis + LapseMillis }
 
 // Store keeps the records of one market. Only the Market may change them. Neither side may change a slice after passing it on.
 type Store interface {
@@ -58,12 +58,12 @@ type Store interface {
 	DeleteHolder(owner string) error
 	// Holders calls visit for all records in ascending order of the owners' bytes, until it returns an error.
 	Holders(visit func(Holder) error) error
-	// Licence returns a licence by its number, and false if there is none.
-	Licence(number int64) (Licence, bool, error)
-	// Licences calls visit for all licences in ascending order, until it returns an error.
-	Licences(visit func(Licence) error) error
-	PutLicence(Licence) error
-	DeleteLicence(number int64) error
+	// License returns a license by its number, and false if there is none.
+	License(number int64) (License, bool, error)
+	// Licenses calls visit for all licenses in ascending order, until it returns an error.
+	Licenses(visit func(License) error) error
+	PutLicense(License) error
+	DeleteLicense(number int64) error
 }
 
 func (h Head) clone() Head {

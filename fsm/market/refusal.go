@@ -25,14 +25,14 @@ const (
 	ReasonQuantity         Reason = "quantity-out-of-range"
 	ReasonPrice            Reason = "price-out-of-range"
 	ReasonSoldOut          Reason = "units-sold-out"
-	ReasonLicenceUnknown   Reason = "licence-unknown"
-	ReasonNotHolder        Reason = "licence-of-another"
-	ReasonOwnLicence       Reason = "licence-is-own"
+	ReasonLicenseUnknown   Reason = "license-unknown"
+	ReasonNotHolder        Reason = "license-of-another"
+	ReasonOwnLicense       Reason = "license-is-own"
 	ReasonPriceRose        Reason = "price-above-limit"
 	ReasonValueMax         Reason = "declared-too-much"
-	ReasonLicencesMax      Reason = "too-many-licences"
+	ReasonLicensesMax      Reason = "too-many-licenses"
 	ReasonHoldersMax       Reason = "too-many-holders"
-	ReasonLicencesTotalMax Reason = "too-many-licences-in-all"
+	ReasonLicensesTotalMax Reason = "too-many-licenses-in-all"
 	ReasonOwnAccount       Reason = "payment-to-oneself"
 )
 
@@ -53,17 +53,17 @@ var refusals = map[Reason]struct {
 	ReasonFloor:            {pci.RejectADLDustAmount, "Your declared value must be at least a quarter of the mean; declare more."},
 	ReasonOwner:            {pci.RejectADLInvalidTx, fmt.Sprintf("The name of an owner must have 1 to %d bytes.", OwnerBytesMax)},
 	ReasonResource:         {pci.RejectADLInvalidTx, "There is no such resource; choose cpu, gpu, memory, storage, bandwidth, inference or consensus."},
-	ReasonQuantity:         {pci.RejectADLInvalidTx, fmt.Sprintf("A licence must be for 1 to %d units.", QuantityMax)},
+	ReasonQuantity:         {pci.RejectADLInvalidTx, fmt.Sprintf("A license must be for 1 to %d units.", QuantityMax)},
 	ReasonPrice:            {pci.RejectADLInvalidTx, fmt.Sprintf("A price must be at most %d micro-credits.", int64(ValueMax))},
-	ReasonSoldOut:          {pci.RejectADLInvalidTx, "The market has fewer units left; ask for fewer, or buy a licence from its holder."},
-	ReasonLicenceUnknown:   {pci.RejectADLInvalidTx, "The licence does not exist, has lapsed or was revoked."},
-	ReasonNotHolder:        {pci.RejectADLInvalidTx, "Only the holder of a licence can do this."},
-	ReasonOwnLicence:       {pci.RejectADLInvalidTx, "You hold this licence already; reassess it to change its price."},
+	ReasonSoldOut:          {pci.RejectADLInvalidTx, "The market has fewer units left; ask for fewer, or buy a license from its holder."},
+	ReasonLicenseUnknown:   {pci.RejectADLInvalidTx, "The license does not exist, has lapsed or was revoked."},
+	ReasonNotHolder:        {pci.RejectADLInvalidTx, "Only the holder of a license can do this."},
+	ReasonOwnLicense:       {pci.RejectADLInvalidTx, "You hold this license already; reassess it to change its price."},
 	ReasonPriceRose:        {pci.RejectADLInvalidTx, "The declared price is above your limit; look it up again and raise the limit."},
 	ReasonValueMax:         {pci.RejectADLInvalidTx, fmt.Sprintf("The prices of a holder may sum to at most %d micro-credits; declare less.", int64(ValueMax))},
-	ReasonLicencesMax:      {pci.RejectADLInvalidTx, fmt.Sprintf("A holder may have at most %d licences; release one, or get fewer and larger ones.", LicencesMax)},
+	ReasonLicensesMax:      {pci.RejectADLInvalidTx, fmt.Sprintf("A holder may have at most %d licenses; release one, or get fewer and larger ones.", LicensesMax)},
 	ReasonHoldersMax:       {pci.RejectADLInvalidTx, fmt.Sprintf("The market already has %d holders, the maximum; wait until one leaves.", HoldersMax)},
-	ReasonLicencesTotalMax: {pci.RejectADLInvalidTx, fmt.Sprintf("The market already has %d licences, the maximum; buy one from its holder.", LicencesTotalMax)},
+	ReasonLicensesTotalMax: {pci.RejectADLInvalidTx, fmt.Sprintf("The market already has %d licenses, the maximum; buy one from its holder.", LicensesTotalMax)},
 	ReasonOwnAccount:       {pci.RejectADLInvalidTx, "You cannot pay yourself."},
 }
 
@@ -85,7 +85,7 @@ func (r Reason) Comparison(value, limit int64) string {
 	case ReasonFloor:
 		return fmt.Sprintf("You would declare %s credits in all, and the minimum is %s.", v, l)
 	case ReasonPriceRose:
-		return fmt.Sprintf("The licence costs %s credits, and your limit is %s.", v, l)
+		return fmt.Sprintf("The license costs %s credits, and your limit is %s.", v, l)
 	default:
 		return fmt.Sprintf("This needs %s credits, and there are %s.", v, l)
 	}

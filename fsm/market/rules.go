@@ -7,7 +7,7 @@ import (
 
 // Constants of the market. Amounts are in micro-credits.
 const (
-	// Credit is one credit. It is the lowest price of a licence and the smallest payment.
+	// Credit is one credit. It is the lowest price of a license and the smallest payment.
 	Credit = 1_000_000
 
 	// TaxPercentPerHour is the tax on a declared price per hour.
@@ -37,13 +37,13 @@ const (
 const (
 	// ValueMax is the highest total value that a holder may declare, and the highest price of a unit: about 4.4 million credits.
 	ValueMax = 1 << 42
-	// HoldersMax is the most owners that may hold licences.
+	// HoldersMax is the most owners that may hold licenses.
 	HoldersMax = 1 << 17
-	// LicencesMax is the most licences of one owner.
-	LicencesMax = 64
-	// LicencesTotalMax is the most licences in the market. Together with HoldersMax it limits what an epoch writes.
-	LicencesTotalMax = 1 << 19
-	// QuantityMax is the most units of one licence.
+	// LicensesMax is the most licenses of one owner.
+	LicensesMax = 64
+	// LicensesTotalMax is the most licenses in the market. Together with HoldersMax it limits what an epoch writes.
+	LicensesTotalMax = 1 << 19
+	// QuantityMax is the most units of one license.
 	QuantityMax = 1 << 20
 	// CapacityMax is the most units of a resource.
 	CapacityMax = 1 << 40

@@ -13,29 +13,29 @@ type step struct {
 	now      int64
 	head     Head
 	accounts []*account
-	writes   []write // of licences, in order; later ones win
+	writes   []write // of licenses, in order; later ones win
 	outcome  StepResult
-	all      []Licence // ascending; set only if all accounts are loaded, when one pass is faster than looking each licence up
+	all      []License // ascending; set only if all accounts are loaded, when one pass is faster than looking each license up
 }
 
 type write struct {
-	licence Licence
+	license License
 	gone    bool
 }
 
 type account struct {
 	holder   Holder
-	licences []Licence // ascending by number
+	licenses []License // ascending by number
 	was      Holder    // as stored
 	existed  bool
 	counted  int64 // the value that Market.values has for this account now, or noValue
 }
 
-// noValue is the value of a holder without licences, who does not count in the Gini coefficient.
+// noValue is the value of a holder without licenses, who does not count in the Gini coefficient.
 const noValue = -1
 
 func (h *Holder) declared() int64 {
-	if len(h.Licences) == 0 {
+	if len(h.Licenses) == 0 {
 		return noValue
 	}
 	return h.Value
@@ -68,50 +68,50 @@ func (s *step) load(owner string) (*account, error) {
 }
 
 func (s *step) add(h Holder, existed bool) (*account, error) {
-	if h.TaxedMillis < 0 || h.TaxedMillis > timeMillisMax || h.Balance < 0 || h.Balance > SupplyMax || len(h.Licences) > LicencesMax {
+	if h.TaxedMillis < 0 || h.TaxedMillis > timeMillisMax || h.Balance < 0 || h.Balance > SupplyMax || len(h.Licenses) > LicensesMax {
 		return nil, fmt.Errorf("%w: holder %q is %+v", ErrRecords, h.Owner, h)
 	}
 	a := &account{holder: h, was: h, existed: existed, counted: h.declared()}
-	if len(h.Licences) > 0 {
-		a.licences = make([]Licence, len(h.Licences), len(h.Licences)+1)
+	if len(h.Licenses) > 0 {
+		a.licenses = make([]License, len(h.Licenses), len(h.Licenses)+1)
 	}
-	for i, number := range h.Licences {
-		l, found, err := s.licence(number)
+	for i, number := range h.Licenses {
+		l, found, err := s.license(number)
 		if err != nil {
-			return nil, fmt.Errorf("market: read licence %d: %w", number, err)
+			return nil, fmt.Errorf("market: read license %d: %w", number, err)
 		}
 		if !found || !l.inRange() {
-			return nil, fmt.Errorf("%w: holder %q has licence %d, which is %+v", ErrRecords, h.Owner, number, l)
+			return nil, fmt.Errorf("%w: holder %q has license %d, which is %+v", ErrRecords, h.Owner, number, l)
 		}
-		a.licences[i] = l
+		a.licenses[i] = l
 	}
 	s.accounts = append(s.accounts, a)
 	return a, nil
 }
 
-func (s *step) licence(number int64) (Licence, bool, error) {
+func (s *step) license(number int64) (License, bool, error) {
 	if s.all == nil {
-		return s.m.store.Licence(number)
+		return s.m.store.License(number)
 	}
-	at, found := slices.BinarySearchFunc(s.all, number, func(l Licence, number int64) int { return cmp.Compare(l.Number, number) })
+	at, found := slices.BinarySearchFunc(s.all, number, func(l License, number int64) int { return cmp.Compare(l.Number, number) })
 	if !found {
-		return Licence{}, false, nil
+		return License{}, false, nil
 	}
 	return s.all[at], true, nil
 }
 
 // loadAll loads the accounts of all holders.
 func (s *step) loadAll() error {
-	s.all = make([]Licence, 0, max(0, min(s.head.Licences, LicencesTotalMax))) // the record may be damaged
-	err := s.m.store.Licences(func(l Licence) error {
+	s.all = make([]License, 0, max(0, min(s.head.Licenses, LicensesTotalMax))) // the record may be damaged
+	err := s.m.store.Licenses(func(l License) error {
 		s.all = append(s.all, l)
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("market: read the licences: %w", err)
+		return fmt.Errorf("market: read the licenses: %w", err)
 	}
 	err = s.m.store.Holders(func(h Holder) error {
-		if len(h.Licences) == 0 {
+		if len(h.Licenses) == 0 {
 			return nil
 		}
 		_, err := s.add(h, true)
@@ -134,11 +134,11 @@ func tax(price, millis int64) int64 {
 	return int64(quotient) //nolint:gosec // at most the tax on ValueMax for a day
 }
 
-// settle collects an account's tax up to now, oldest licence first, and removes licences that have lapsed or whose tax cannot be paid.
+// settle collects an account's tax up to now, oldest license first, and removes licenses that have lapsed or whose tax cannot be paid.
 // Every step settles the accounts that it spends from, so that nobody spends credits that are due as tax.
 func (s *step) settle(a *account) {
-	kept := make([]Licence, 0, len(a.licences)+1)
-	for _, l := range a.licences {
+	kept := make([]License, 0, len(a.licenses)+1)
+	for _, l := range a.licenses {
 		due := tax(l.Price, min(s.now, l.LapsesMillis())-a.holder.TaxedMillis)
 		paid := min(due, a.holder.Balance)
 		a.holder.Balance -= paid
@@ -155,42 +155,42 @@ func (s *step) settle(a *account) {
 			kept = append(kept, l)
 		}
 	}
-	a.licences = kept
+	a.licenses = kept
 	a.holder.TaxedMillis = s.now
 	a.updateRecord()
 }
 
-// updateRecord updates the holder's record after its licences have changed.
+// updateRecord updates the holder's record after its licenses have changed.
 func (a *account) updateRecord() {
 	a.holder.Value = 0
-	a.holder.Licences = make([]int64, len(a.licences))
-	for i := range a.licences {
-		a.holder.Value += a.licences[i].Price
-		a.holder.Licences[i] = a.licences[i].Number
+	a.holder.Licenses = make([]int64, len(a.licenses))
+	for i := range a.licenses {
+		a.holder.Value += a.licenses[i].Price
+		a.holder.Licenses[i] = a.licenses[i].Number
 	}
 }
 
-// find returns the position of a licence in the account, or -1.
+// find returns the position of a license in the account, or -1.
 func (a *account) find(number int64) int {
-	return slices.IndexFunc(a.licences, func(l Licence) bool { return l.Number == number })
+	return slices.IndexFunc(a.licenses, func(l License) bool { return l.Number == number })
 }
 
-// drop returns a licence to the market.
-func (s *step) drop(l *Licence) {
+// drop returns a license to the market.
+func (s *step) drop(l *License) {
 	s.head.Issued[l.Resource] -= l.Quantity
-	s.head.Licences--
+	s.head.Licenses--
 	s.writes = append(s.writes, write{*l, true})
 }
 
-// give adds a licence to an account, or replaces it.
-func (s *step) give(a *account, l Licence) {
+// give adds a license to an account, or replaces it.
+func (s *step) give(a *account, l License) {
 	l.Owner = a.holder.Owner
-	s.writes = append(s.writes, write{licence: l})
+	s.writes = append(s.writes, write{license: l})
 	if i := a.find(l.Number); i >= 0 {
-		a.licences[i] = l
+		a.licenses[i] = l
 	} else {
-		at, _ := slices.BinarySearchFunc(a.licences, l.Number, func(have Licence, number int64) int { return cmp.Compare(have.Number, number) })
-		a.licences = slices.Insert(a.licences, at, l)
+		at, _ := slices.BinarySearchFunc(a.licenses, l.Number, func(have License, number int64) int { return cmp.Compare(have.Number, number) })
+		a.licenses = slices.Insert(a.licenses, at, l)
 	}
 	a.updateRecord()
 }
@@ -245,7 +245,7 @@ func (s *step) conserves() bool {
 func (s *step) commit() error {
 	for _, w := range s.writes {
 		if err := s.m.write(w); err != nil {
-			return s.m.breaks(fmt.Errorf("market: write licence %d: %w", w.licence.Number, err))
+			return s.m.breaks(fmt.Errorf("market: write license %d: %w", w.license.Number, err))
 		}
 	}
 	for _, a := range s.accounts {
@@ -259,14 +259,14 @@ func (s *step) commit() error {
 
 func (m *Market) write(w write) error {
 	if w.gone {
-		return m.store.DeleteLicence(w.licence.Number)
+		return m.store.DeleteLicense(w.license.Number)
 	}
-	return m.store.PutLicence(w.licence)
+	return m.store.PutLicense(w.license)
 }
 
 func (m *Market) keep(a *account) error {
 	switch {
-	case a.holder.Balance > 0 || len(a.licences) > 0:
+	case a.holder.Balance > 0 || len(a.licenses) > 0:
 		return m.store.PutHolder(a.holder)
 	case a.existed:
 		return m.store.DeleteHolder(a.holder.Owner)

@@ -58,26 +58,26 @@ func (f *failing) Holders(visit func(market.Holder) error) error {
 	return f.Store.Holders(visit)
 }
 
-func (f *failing) Licence(number int64) (market.Licence, bool, error) {
+func (f *failing) License(number int64) (market.License, bool, error) {
 	if err := f.use(); err != nil {
-		return market.Licence{}, false, err
+		return market.License{}, false, err
 	}
-	return f.Store.Licence(number)
+	return f.Store.License(number)
 }
 
-func (f *failing) Licences(visit func(market.Licence) error) error {
+func (f *failing) Licenses(visit func(market.License) error) error {
 	if err := f.use(); err != nil {
 		return err
 	}
-	return f.Store.Licences(visit)
+	return f.Store.Licenses(visit)
 }
 
-func (f *failing) PutLicence(l market.Licence) error {
-	return errors.Join(f.use(), f.Store.PutLicence(l))
+func (f *failing) PutLicense(l market.License) error {
+	return errors.Join(f.use(), f.Store.PutLicense(l))
 }
 
-func (f *failing) DeleteLicence(number int64) error {
-	return errors.Join(f.use(), f.Store.DeleteLicence(number))
+func (f *failing) DeleteLicense(number int64) error {
+	return errors.Join(f.use(), f.Store.DeleteLicense(number))
 }
 
 // TestEveryCallOfTheStoreMayFail repeats a few steps and lets another call of the store fail each time. The error must be
@@ -95,9 +95,9 @@ func TestEveryCallOfTheStoreMayFail(t *testing.T) {
 			{"", market.Grant{To: "ann", Amount: 50 * credit}},
 			{"", market.Grant{To: "ben", Amount: 50 * credit}},
 			{"ann", market.Issue{Quantity: 1, Price: 10 * credit}},
-			{"ben", market.Buy{Licence: 0, Limit: 10 * credit, Price: 10 * credit}},
+			{"ben", market.Buy{License: 0, Limit: 10 * credit, Price: 10 * credit}},
 			{"ann", market.Issue{Quantity: 1, Price: 10 * credit}},
-			{"ben", market.Release{Licence: 0}},
+			{"ben", market.Release{License: 0}},
 			{"ben", market.Pay{To: "ann", Amount: 40 * credit}},
 		}
 		for _, s := range steps {
@@ -163,20 +163,20 @@ func TestOpenRefuses(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	put(store.PutHolder(market.Holder{Owner: "ann", Value: credit - 1, Licences: []int64{0}}))
+	put(store.PutHolder(market.Holder{Owner: "ann", Value: credit - 1, Licenses: []int64{0}}))
 	if _, err := market.Open(store, plenty()); !errors.Is(err, market.ErrRecords) {
 		t.Errorf("a holder below one credit: %v", err)
 	}
-	put(store.PutHolder(market.Holder{Owner: "ann", Value: credit, Licences: []int64{0}}))
+	put(store.PutHolder(market.Holder{Owner: "ann", Value: credit, Licenses: []int64{0}}))
 	m, err := market.Open(store, plenty())
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := m.Audit(); !errors.Is(err, market.ErrRecords) {
-		t.Errorf("a licence that is not there: %v", err)
+		t.Errorf("a license that is not there: %v", err)
 	}
 	if _, err := m.Apply(start, by("ann"), market.Pay{To: "ben", Amount: credit}); !errors.Is(err, market.ErrRecords) {
-		t.Errorf("a licence that is not there, in a step: %v", err)
+		t.Errorf("a license that is not there, in a step: %v", err)
 	}
 	put(store.PutHead(market.Head{}))
 	if _, err := market.Open(store, plenty()); !errors.Is(err, market.ErrRecords) {
@@ -186,22 +186,22 @@ func TestOpenRefuses(t *testing.T) {
 
 // TestDamagedRecordsAreNotCountedWith checks that Audit and every step that reads a record out of range return an error.
 func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
-	holder := market.Holder{Owner: "ann", Balance: 100 * credit, Value: 5 * credit, TaxedMillis: start, Licences: []int64{0}}
-	licence := market.Licence{Owner: "ann", Quantity: 1, Price: 5 * credit, IssuedMillis: start, DeclaredMillis: start}
-	for name, damage := range map[string]func(*market.Holder, *market.Licence){
-		"no resource":         func(_ *market.Holder, l *market.Licence) { l.Resource = market.ResourceCount },
-		"no units":            func(_ *market.Holder, l *market.Licence) { l.Quantity = 0 },
-		"too many units":      func(_ *market.Holder, l *market.Licence) { l.Quantity = math.MaxInt64 },
-		"a price below all":   func(_ *market.Holder, l *market.Licence) { l.Price = math.MinInt64 },
-		"a price above all":   func(_ *market.Holder, l *market.Licence) { l.Price = math.MaxInt64 },
-		"declared in no time": func(_ *market.Holder, l *market.Licence) { l.DeclaredMillis = math.MaxInt64 },
-		"taxed in no time":    func(h *market.Holder, _ *market.Licence) { h.TaxedMillis = math.MinInt64 },
-		"debts":               func(h *market.Holder, _ *market.Licence) { h.Balance = math.MinInt64 },
+	holder := market.Holder{Owner: "ann", Balance: 100 * credit, Value: 5 * credit, TaxedMillis: start, Licenses: []int64{0}}
+	license := market.License{Owner: "ann", Quantity: 1, Price: 5 * credit, IssuedMillis: start, DeclaredMillis: start}
+	for name, damage := range map[string]func(*market.Holder, *market.License){
+		"no resource":         func(_ *market.Holder, l *market.License) { l.Resource = market.ResourceCount },
+		"no units":            func(_ *market.Holder, l *market.License) { l.Quantity = 0 },
+		"too many units":      func(_ *market.Holder, l *market.License) { l.Quantity = math.MaxInt64 },
+		"a price below all":   func(_ *market.Holder, l *market.License) { l.Price = math.MinInt64 },
+		"a price above all":   func(_ *market.Holder, l *market.License) { l.Price = math.MaxInt64 },
+		"declared in no time": func(_ *market.Holder, l *market.License) { l.DeclaredMillis = math.MaxInt64 },
+		"taxed in no time":    func(h *market.Holder, _ *market.License) { h.TaxedMillis = math.MinInt64 },
+		"debts":               func(h *market.Holder, _ *market.License) { h.Balance = math.MinInt64 },
 	} {
-		store, h, l := market.NewInMemory(), holder, licence
+		store, h, l := market.NewInMemory(), holder, license
 		damage(&h, &l)
-		head := market.Head{Supply: 100 * credit, StartMillis: start, TimeMillis: start, Next: 1, Licences: 1, Issued: []int64{1, 0, 0, 0, 0, 0, 0}}
-		if err := errors.Join(store.PutHead(head), store.PutHolder(h), store.PutLicence(l)); err != nil {
+		head := market.Head{Supply: 100 * credit, StartMillis: start, TimeMillis: start, Next: 1, Licenses: 1, Issued: []int64{1, 0, 0, 0, 0, 0, 0}}
+		if err := errors.Join(store.PutHead(head), store.PutHolder(h), store.PutLicense(l)); err != nil {
 			t.Fatal(err)
 		}
 		open := func() *market.Market {
@@ -228,13 +228,13 @@ func TestDamagedRecordsAreNotCountedWith(t *testing.T) {
 // TestWorkedExample checks the example in docs/reference/market.md.
 func TestWorkedExample(t *testing.T) {
 	store := market.NewInMemory()
-	head := market.Head{Supply: 400 * credit, StartMillis: start, TimeMillis: start, Next: 4, Licences: 4, Issued: []int64{4, 0, 0, 0, 0, 0, 0}}
+	head := market.Head{Supply: 400 * credit, StartMillis: start, TimeMillis: start, Next: 4, Licenses: 4, Issued: []int64{4, 0, 0, 0, 0, 0, 0}}
 	err := store.PutHead(head)
 	for i, price := range []int64{2 * credit, 10 * credit, 10 * credit, 60 * credit} {
 		n, owner := int64(i), string(rune('a'+i))
 		err = errors.Join(err,
-			store.PutHolder(market.Holder{Owner: owner, Balance: 100 * credit, Value: price, TaxedMillis: start, Licences: []int64{n}}),
-			store.PutLicence(market.Licence{Number: n, Owner: owner, Quantity: 1, Price: price, IssuedMillis: start, DeclaredMillis: start}))
+			store.PutHolder(market.Holder{Owner: owner, Balance: 100 * credit, Value: price, TaxedMillis: start, Licenses: []int64{n}}),
+			store.PutLicense(market.License{Number: n, Owner: owner, Quantity: 1, Price: price, IssuedMillis: start, DeclaredMillis: start}))
 	}
 	if err != nil {
 		t.Fatal(err)

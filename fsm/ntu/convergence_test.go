@@ -11,7 +11,7 @@ import (
 
 // These tests check the bounds that docs/reference/governance.md derives under "How fast the NTU converges".
 
-// target returns the value towards which a full window moves the belief.
+// target returns the value toward which a full window moves the belief.
 func target(c Config, window []float64) float64 {
 	c = c.withDefaults()
 	c.Gamma = 0

@@ -43,7 +43,7 @@ type BudgetOver struct {
 
 // AgentStatus summarizes how an agent's proofs ended, and what it may do now.
 type AgentStatus struct {
-	Outcomes    int64        `json:"outcomes"`     // proofs that counted towards the measured SNR
+	Outcomes    int64        `json:"outcomes"`     // proofs that counted toward the measured SNR
 	MeasuredSNR float64      `json:"measured_snr"` // exponential moving average of these outcomes
 	ClaimMax    float64      `json:"claim_max"`    // the highest snr_score that it may claim
 	Reputation  float64      `json:"reputation"`
@@ -106,14 +106,14 @@ func (b *BreakerState) UnmarshalText(name []byte) error { return breakerStates.R
 
 // Trade is the result of a market action. Amounts are in micro-credits.
 type Trade struct {
-	Licence *int64  `json:"licence" jsonschema:"nullable"` // issued, reassessed, bought or released; nil for a payment
+	License *int64  `json:"license" jsonschema:"nullable"` // issued, reassessed, bought or released; nil for a payment
 	Paid    int64   `json:"paid_micro"`                    // paid to another account, without tax
 	Tax     int64   `json:"tax_micro"`                     // tax paid by the accounts that the action changed
-	Lapsed  []int64 `json:"lapsed,omitempty"`              // licences of these accounts that had lapsed
-	Revoked []int64 `json:"revoked,omitempty"`             // licences of these accounts whose tax could not be paid
+	Lapsed  []int64 `json:"lapsed,omitempty"`              // licenses of these accounts that had lapsed
+	Revoked []int64 `json:"revoked,omitempty"`             // licenses of these accounts whose tax could not be paid
 }
 
-// Unlicensed is a transition that uses more of a resource than its owner has licences for.
+// Unlicensed is a transition that uses more of a resource than its owner has licenses for.
 type Unlicensed struct {
 	Owner    string          `json:"owner"`
 	Resource market.Resource `json:"resource"`
@@ -135,8 +135,8 @@ type Epoch struct {
 	Tax        int64 `json:"tax_micro"`   // collected in this settlement
 	PaidOut    int64 `json:"paid_micro"`  // to all holders together
 	Each       int64 `json:"each_micro"`  // to each holder
-	Lapsed     int64 `json:"lapsed"`      // licences that were not reassessed in time, or no longer fit
-	Revoked    int64 `json:"revoked"`     // licences whose tax could not be paid
+	Lapsed     int64 `json:"lapsed"`      // licenses that were not reassessed in time, or no longer fit
+	Revoked    int64 `json:"revoked"`     // licenses whose tax could not be paid
 	Floor      int64 `json:"floor_micro"` // lowest declared value; holders below were raised to it
 	Lifted     int64 `json:"lifted"`      // number of holders whose declared value was raised
 	Cap        int64 `json:"cap_micro"`   // highest declared value; holders above were lowered to it; 0 if the Gini was within its limit

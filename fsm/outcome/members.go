@@ -16,8 +16,8 @@ const (
 	reasonMax     = 64
 	nameMax       = 16
 	gapsMax       = 32 // the scores have fewer parts
-	// tradeLicencesMax is the most licences that a market action can end: all those of the two owners that it changes.
-	tradeLicencesMax = 2 * market.LicencesMax
+	// tradeLicensesMax is the most licenses that a market action can end: all those of the two owners that it changes.
+	tradeLicensesMax = 2 * market.LicensesMax
 )
 
 // Members reads or writes the outcome of an entry of kind proof. In a region without a market, it has no members about
@@ -157,10 +157,10 @@ func labelsMember(labels *effect.Labels, m *pci.Members) {
 }
 
 func (t *Trade) members(m *pci.Members) {
-	m.Ints("lapsed", &t.Lapsed, tradeLicencesMax)
-	m.NullableInt("licence", &t.Licence)
+	m.Ints("lapsed", &t.Lapsed, tradeLicensesMax)
+	m.NullableInt("license", &t.License)
 	m.Int("paid_micro", &t.Paid)
-	m.Ints("revoked", &t.Revoked, tradeLicencesMax)
+	m.Ints("revoked", &t.Revoked, tradeLicensesMax)
 	m.Int("tax_micro", &t.Tax)
 }
 

@@ -94,7 +94,7 @@ type Details struct {
 	Agent   *AgentStatus        `json:"agent,omitempty" cbor:"18,keyasint,omitempty"`  // the sender's, after this proof; nil for operators and for unknown agents that were refused
 
 	Market     *Trade      `json:"market,omitempty" cbor:"22,keyasint,omitempty"`     // result of a market action
-	Unlicensed *Unlicensed `json:"unlicensed,omitempty" cbor:"23,keyasint,omitempty"` // the licences that were missing
+	Unlicensed *Unlicensed `json:"unlicensed,omitempty" cbor:"23,keyasint,omitempty"` // the licenses that were missing
 	Beyond     *Beyond     `json:"beyond,omitempty" cbor:"27,keyasint,omitempty"`     // the amount that the market refused
 }
 

@@ -210,7 +210,7 @@ func TestRecordSizeLimit(t *testing.T) {
 		longest = max(longest, len(record))
 	}
 	if longest != NodeBytesMax {
-		t.Fatalf("two neighbouring leaves make a record of %d bytes, NodeBytesMax is %d", longest, NodeBytesMax)
+		t.Fatalf("two neighboring leaves make a record of %d bytes, NodeBytesMax is %d", longest, NodeBytesMax)
 	}
 }
 

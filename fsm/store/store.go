@@ -65,7 +65,7 @@ type Write struct {
 type Store interface {
 	Reader
 	// Commit applies all writes or none. If a key appears twice, the later write wins. Readers see the commit when it
-	// returns, but it may not be durable yet. The caller may reuse the slices afterwards.
+	// returns, but it may not be durable yet. The caller may reuse the slices afterward.
 	Commit(writes []Write) error
 	// Sync returns when all commits that returned before it are durable.
 	Sync() error

@@ -204,7 +204,7 @@ func TestANewMemberHasANameSoon(t *testing.T) {
 		testnet.Pass(1500 * time.Millisecond)
 		w.ConnectAll()
 		testnet.Pass(2 * time.Second)
-		if got := voter.service.Neighbours(); len(got) != 1 || got[0].Name != "a1" || got[0].ClockMillis == nil || max(*got[0].ClockMillis, -*got[0].ClockMillis) > 50 {
+		if got := voter.service.Neighbors(); len(got) != 1 || got[0].Name != "a1" || got[0].ClockMillis == nil || max(*got[0].ClockMillis, -*got[0].ClockMillis) > 50 {
 			t.Errorf("two seconds after it connected, the member is seen as %+v", got)
 		}
 	})

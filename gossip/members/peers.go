@@ -107,8 +107,8 @@ func (s *Service) Summaries() map[string]Summary {
 	return all
 }
 
-// Neighbours returns the other nodes of this region that this node has admitted. Its cost does not grow with the federation.
-func (s *Service) Neighbours() (list []Peer) {
+// Neighbors returns the other nodes of this region that this node has admitted. Its cost does not grow with the federation.
+func (s *Service) Neighbors() (list []Peer) {
 	for _, id := range s.cfg.Access.OwnRegion() {
 		if id != s.cfg.Host.ID() {
 			list = append(list, s.peer(id, ""))

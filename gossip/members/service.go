@@ -134,7 +134,7 @@ func (s *Service) Start() {
 // leaveDelay gives the last heartbeat time to be sent. GossipSub does not report when a message has left.
 const leaveDelay = 200 * time.Millisecond
 
-// Close announces that this node leaves, and stops sending. Close the router afterwards.
+// Close announces that this node leaves, and stops sending. Close the router afterward.
 func (s *Service) Close() error {
 	s.heartbeats.Stop()
 	s.digests.Stop()

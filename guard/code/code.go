@@ -168,7 +168,7 @@ func (p *program) statement() {
 	}
 }
 
-// target recognises the assignments "name =", "name: type =" and "name :=".
+// target recognizes the assignments "name =", "name: type =" and "name :=".
 func (p *program) target() (name string, size int) {
 	name = p.peek(0).text
 	switch next := p.peek(1); {
@@ -434,7 +434,7 @@ func (p *program) postfix(name string, v value) value {
 	return p.whole(name, v)
 }
 
-// commandCall recognises a call without parentheses, such as: system "ls".
+// commandCall recognizes a call without parentheses, such as: system "ls".
 func (p *program) commandCall(name string, next token) bool {
 	if p.lang == "js" || p.lang == "python" || name == "" || p.at == 0 || next.line != p.peek(-1).line {
 		return false

@@ -20,7 +20,7 @@ var allowed = map[string][]string{
 	"hook":         {"", "status", "test", "flush"},
 	"constitution": {"", "default", "explain", "lint", "test"},
 	"federation":   {"", "show", "status"},
-	"market":       {"", "epochs", "holders", "licences", "show"},
+	"market":       {"", "epochs", "holders", "licenses", "show"},
 	"agent":        {"", "list", "show"},
 	"child":        {"", "list"},
 	"models":       {"", "why"},

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// pack handles archivers. Packed files may be secret, or deleted afterwards.
+// pack handles archivers. Packed files may be secret, or deleted afterward.
 func pack(s *shell.Shell, args []string, _ string) string {
 	o := operands(args[1:], "-C", "--directory", "--exclude", "-x", "-X", "-T")
 	bundled := args[0] == "tar" && len(args) > 1 && args[1][0] != '-'

@@ -332,7 +332,7 @@ func adapt(s *shell.Shell, e effect.Effect, o act.Operation, args []string, loca
 var globals = strings.Fields(`--region --profile --output --endpoint-url --context --kube-context --kubeconfig --namespace --request-timeout --as
 	--registry-config --loglevel --log-level --workdir --cwd --color --profiling --access-token --dns-resolver --network-id`)
 
-// planned recognises that a command applies a plan that an earlier command of the call made with -destroy.
+// planned recognizes that a command applies a plan that an earlier command of the call made with -destroy.
 func planned(s *shell.Shell, name string, args, ops []string) {
 	if !match.In(name, "terraform", "tofu") || len(ops) == 0 {
 		return

@@ -152,7 +152,7 @@ func (s *Shell) Sub() *Shell {
 	return &c
 }
 
-// Aside returns the effects of a script without changing this shell. Its work counts towards the call's limits.
+// Aside returns the effects of a script without changing this shell. Its work counts toward the call's limits.
 func (s *Shell) Aside(script string) []Finding {
 	t := New(s.Map, s.Dir, s.Run, nil)
 	t.steps, t.work, t.depth = s.steps, s.work, s.depth

@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Paths for signing in. LoginPath has the parameter next: the path that the browser opens afterwards.
+// Paths for signing in. LoginPath has the parameter next: the path that the browser opens afterward.
 const (
 	LoginPath    = "/login"
 	providerPath = "/login/provider"

@@ -32,7 +32,7 @@ func TestDecision(t *testing.T) {
 		{"several", question, client.MediaNDJSON, 415, "Send one question"},
 		{"no JSON", "x", client.MediaJSON, 400, "REJECT_SCHEMA"},
 		{"a member twice", strings.Replace(question, `{`, `{"agent_id":"bob",`, 1), client.MediaJSON, 400, "REJECT_SCHEMA"},
-		{"an unknown member", strings.Replace(question, `{`, `{"colour":"red",`, 1), client.MediaJSON, 400, "colour"},
+		{"an unknown member", strings.Replace(question, `{`, `{"color":"red",`, 1), client.MediaJSON, 400, "color"},
 		{"no data", strings.Replace(question, step, `"x"`, 1), client.MediaJSON, 400, "data is required"},
 		{"a claim above 1", strings.Replace(question, `0.99`, `1.5`, 1), client.MediaJSON, 400, "from 0 to 1"},
 		{"an odd type", strings.Replace(question, `{`, `{"agent_type":"XXX",`, 1), client.MediaJSON, 400, "PAT or SAT"},
@@ -45,12 +45,12 @@ func TestDecision(t *testing.T) {
 			if c.media != "" {
 				header = []string{"Content-Type", c.media}
 			}
-			if w := call(s, "POST", "/v1/judgements", c.body, header...); w.Code != c.status || !strings.Contains(w.Body.String(), c.says) {
+			if w := call(s, "POST", "/v1/judgments", c.body, header...); w.Code != c.status || !strings.Contains(w.Body.String(), c.says) {
 				t.Errorf("%d: %s", w.Code, w.Body)
 			}
 		})
 	}
-	if w := call(s, "GET", "/v1/judgements", ""); w.Code != http.StatusMethodNotAllowed {
+	if w := call(s, "GET", "/v1/judgments", ""); w.Code != http.StatusMethodNotAllowed {
 		t.Errorf("GET: %d", w.Code)
 	}
 }
@@ -95,7 +95,7 @@ func TestDecisionAboutANewAgent(t *testing.T) {
 			}
 			return nil
 		}
-		if w := call(s, "POST", "/v1/judgements", question); w.Code != 200 || !strings.Contains(w.Body.String(), c.says) {
+		if w := call(s, "POST", "/v1/judgments", question); w.Code != 200 || !strings.Contains(w.Body.String(), c.says) {
 			t.Errorf("%d %s, want 200 and %s", w.Code, w.Body, c.says)
 		}
 	}
@@ -108,7 +108,7 @@ func FuzzQuestion(f *testing.F) {
 	}
 	s, _ := newServer(f, &fake{}, api.Config{})
 	f.Fuzz(func(t *testing.T, body []byte) {
-		w := call(s, "POST", "/v1/judgements", string(body))
+		w := call(s, "POST", "/v1/judgments", string(body))
 		if w.Code != 200 && w.Code != 400 && w.Code != 413 || !json.Valid(w.Body.Bytes()) {
 			t.Fatalf("%d: %s", w.Code, w.Body)
 		}

@@ -216,7 +216,7 @@ func summaryOf(o *fsm.Outcome) string {
 	case o.Epoch != nil:
 		return fmt.Sprintf("The market settled epoch %d.", o.Epoch.Number)
 	case o.Step != nil:
-		return fmt.Sprintf("A step towards version %d of the federation document: %s.", o.Step.Version, o.Step.Step)
+		return fmt.Sprintf("A step toward version %d of the federation document: %s.", o.Step.Version, o.Step.Step)
 	case o.DocumentDigest != "":
 		return fmt.Sprintf("The region began its ledger under version %d of the federation document.", o.Document)
 	}

@@ -256,7 +256,7 @@ const knownUUID = "6f1c2f0e-0c39-4c5c-9d0e-3b7d6c2b9a11"
 
 func opening(session string) map[string]any { return map[string]any{"region": "a", "session": session} }
 
-// ledgerOf returns a region with size entries. Alice has the sessions s, s.1 and "..", and licence 0. There is a certificate for every ten
+// ledgerOf returns a region with size entries. Alice has the sessions s, s.1 and "..", and license 0. There is a certificate for every ten
 // entries up to covers, and one for covers.
 func ledgerOf(t testing.TB, size, covers int64) *testregion.Region {
 	r := testregion.New(t, fed, "a")

@@ -36,7 +36,7 @@ func marketNow(v view, _ args) (*wire.Market, error) {
 }
 
 func holderOf(h *market.Holder) wire.Holder {
-	return wire.Holder{Owner: h.Owner, Balance: h.Balance, Declared: h.Value, Taxed: outcome.Time(h.TaxedMillis), Licences: append([]int64{}, h.Licences...)}
+	return wire.Holder{Owner: h.Owner, Balance: h.Balance, Declared: h.Value, Taxed: outcome.Time(h.TaxedMillis), Licenses: append([]int64{}, h.Licenses...)}
 }
 
 func oneHolder(v view, a args) (*wire.Holder, error) {
@@ -53,22 +53,22 @@ func holders(v view, a args) (page wire.Holders, err error) {
 	return page, err
 }
 
-func licenceOf(l *market.Licence) wire.Licence {
-	return wire.Licence{Number: l.Number, Owner: l.Owner, Resource: l.Resource.String(), Quantity: l.Quantity, Price: l.Price,
+func licenseOf(l *market.License) wire.License {
+	return wire.License{Number: l.Number, Owner: l.Owner, Resource: l.Resource.String(), Quantity: l.Quantity, Price: l.Price,
 		Issued: outcome.Time(l.IssuedMillis), Declared: outcome.Time(l.DeclaredMillis), Lapses: outcome.Time(l.LapsesMillis())}
 }
 
-func oneLicence(v view, a args) (*wire.Licence, error) {
-	l, err := v.Licence(a.number(idParam, 0))
+func oneLicense(v view, a args) (*wire.License, error) {
+	l, err := v.License(a.number(idParam, 0))
 	if err != nil {
 		return nil, err
 	}
-	return new(licenceOf(l)), nil
+	return new(licenseOf(l)), nil
 }
 
-func licences(v view, a args) (page wire.Licences, err error) {
-	list, err := v.Licences(a.number(fromParam, 0), a.limit()+1)
-	page.Licences, page.Next = pageOf(list, a, licenceOf, func(_, first *market.Licence) *int64 { return &first.Number })
+func licenses(v view, a args) (page wire.Licenses, err error) {
+	list, err := v.Licenses(a.number(fromParam, 0), a.limit()+1)
+	page.Licenses, page.Next = pageOf(list, a, licenseOf, func(_, first *market.License) *int64 { return &first.Number })
 	return page, err
 }
 

@@ -85,13 +85,13 @@ func TestReads(t *testing.T) {
 		{"/v1/market/holders?from=1", 400},
 		{"/v1/market/holders/owner-of-alice", 200},
 		{"/v1/market/holders/nobody", 404},
-		{"/v1/market/licences?from=0&limit=5", 200},
-		{"/v1/market/licences?from=-1", 400},
-		{"/v1/market/licences/0", 200},
-		{"/v1/market/licences/7", 404},
-		{"/v1/market/licences/00", 400},
-		{"/v1/market/licences/-1", 400},
-		{"/v1/market/licences/x", 400},
+		{"/v1/market/licenses?from=0&limit=5", 200},
+		{"/v1/market/licenses?from=-1", 400},
+		{"/v1/market/licenses/0", 200},
+		{"/v1/market/licenses/7", 404},
+		{"/v1/market/licenses/00", 400},
+		{"/v1/market/licenses/-1", 400},
+		{"/v1/market/licenses/x", 400},
 		{"/v1/market/epochs", 200},
 		{"/v1/market/epochs?before=3&limit=1", 200},
 		{"/v1/market/epochs?before=x", 400},
@@ -167,7 +167,7 @@ func TestConsistency(t *testing.T) {
 	}
 }
 
-// crowded returns a backend with 25 sessions, holders, licences and epochs, and 25 steps in session s01.
+// crowded returns a backend with 25 sessions, holders, licenses and epochs, and 25 steps in session s01.
 func crowded(t *testing.T) *fake {
 	r := testregion.New(t, fed, "a")
 	operator := fed.Operator("a", r.Now)
@@ -239,7 +239,7 @@ func TestMarketPages(t *testing.T) {
 		}
 	}
 	for _, limit := range []int{1, 7, 24, 25, 26} {
-		owners, licences, epochs := map[string]bool{}, map[int64]bool{}, map[int64]bool{}
+		owners, licenses, epochs := map[string]bool{}, map[int64]bool{}, map[int64]bool{}
 		for next := ""; ; {
 			var page client.Holders
 			get(fmt.Sprintf("/v1/market/holders?limit=%d&after=%s", limit, next), &page)
@@ -251,10 +251,10 @@ func TestMarketPages(t *testing.T) {
 			}
 		}
 		for from := int64(0); ; {
-			var page client.Licences
-			get(fmt.Sprintf("/v1/market/licences?limit=%d&from=%d", limit, from), &page)
-			for _, l := range page.Licences {
-				licences[l.Number] = true
+			var page client.Licenses
+			get(fmt.Sprintf("/v1/market/licenses?limit=%d&from=%d", limit, from), &page)
+			for _, l := range page.Licenses {
+				licenses[l.Number] = true
 			}
 			if page.Next == nil {
 				break
@@ -272,8 +272,8 @@ func TestMarketPages(t *testing.T) {
 			}
 			before = *page.Next
 		}
-		if len(owners) != 25 || len(licences) != 25 || len(epochs) != 25 {
-			t.Errorf("limit %d: %d owners, %d licences, %d epochs", limit, len(owners), len(licences), len(epochs))
+		if len(owners) != 25 || len(licenses) != 25 || len(epochs) != 25 {
+			t.Errorf("limit %d: %d owners, %d licenses, %d epochs", limit, len(owners), len(licenses), len(epochs))
 		}
 	}
 }

@@ -97,7 +97,7 @@ func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity
 		credential = s.cfg.Access.SessionOf(r)
 	}
 	if credential == "" {
-		return id, unauthorised("This request has no %v token. An operator of the region can give you one: send it as Authorization: Bearer TOKEN, or set BIZRA_TOKEN for `bizra`. `bizra token` makes reader tokens with a key that the node lists.", role)
+		return id, unauthorized("This request has no %v token. An operator of the region can give you one: send it as Authorization: Bearer TOKEN, or set BIZRA_TOKEN for `bizra`. `bizra token` makes reader tokens with a key that the node lists.", role)
 	}
 	key, err := wire.CheckReaderToken(credential, s.cfg.Origin, time.Now())
 	switch {
@@ -106,13 +106,13 @@ func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity
 	case err == nil:
 		return id, failf(http.StatusForbidden, "This node does not list reader key %x; ask the region's operators to add it.", key)
 	case s.cfg.Access == nil:
-		return id, unauthorised("The reader token is not valid here: %v. Make a new one with `bizra token --origin %s`.", err, s.cfg.Origin)
+		return id, unauthorized("The reader token is not valid here: %v. Make a new one with `bizra token --origin %s`.", err, s.cfg.Origin)
 	}
 	if id, err = s.cfg.Access.Identify(r.Context(), credential); errors.Is(err, access.ErrProvider) {
 		return id, &Unavailable{Reason: "This token cannot be checked now, because the OpenID provider does not answer", Err: err}
 	}
 	if err != nil {
-		return id, unauthorised("The token is not valid: %v. Ask an operator of the region for a new one, or sign in again.", err)
+		return id, unauthorized("The token is not valid: %v. Ask an operator of the region for a new one, or sign in again.", err)
 	}
 	return id, nil
 }
@@ -135,7 +135,7 @@ func (s *Server) checkHost(r *http.Request) error {
 	return failf(http.StatusForbidden, "This node answers the users of this machine, but not web sites: open it as http://%v. A proxy on this machine must send that address as Host.", local)
 }
 
-func unauthorised(format string, args ...any) *failure {
+func unauthorized(format string, args ...any) *failure {
 	f := failf(http.StatusUnauthorized, format, args...)
 	f.header = map[string]string{"WWW-Authenticate": `Bearer realm="bizra"`}
 	return f

@@ -38,7 +38,7 @@ const (
 var (
 	digestPattern  = regexp.MustCompile(`^[0-9a-f]{64}$`)
 	proofPattern   = regexp.MustCompile(`^([0-9a-f]{64}|[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12})$`)
-	licencePattern = regexp.MustCompile(`^(0|[1-9][0-9]{0,17})$`)
+	licensePattern = regexp.MustCompile(`^(0|[1-9][0-9]{0,17})$`)
 )
 
 func id(about string) param { return param{in: inPath, name: idParam, about: about} }
@@ -137,7 +137,7 @@ func (s *Server) proofRoutes() []route {
 		read(s, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger", inclusion, proofID()).or(http.StatusNotFound),
 		get("/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"), s.bundle, waiting(proofID())...).or(http.StatusNotFound, http.StatusConflict).showing(),
 		get("/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"), s.texts, proofID(), consistency()).or(http.StatusNotFound),
-		post("/v1/judgements", "Ask whether a proof would pass; nothing is recorded", wire.Question{}, wire.Decision{}, s.decision),
+		post("/v1/judgments", "Ask whether a proof would pass; nothing is recorded", wire.Question{}, wire.Decision{}, s.decision),
 	}
 }
 
@@ -200,10 +200,10 @@ func (s *Server) marketRoutes() []route {
 	return []route{
 		read(s, "/v1/market", "Get credits, Gini coefficient, resources and prices", marketNow).or(http.StatusNotFound),
 		read(s, "/v1/market/holders", "List the owners in the market, sorted by name", holders, after(), pageLimit()),
-		read(s, "/v1/market/holders/{id}", "Get the credits and licences of an owner", oneHolder, id("The owner")).or(http.StatusNotFound),
-		read(s, "/v1/market/licences", "List the licences, in the order in which they were issued", licences,
-			number(fromParam, "Number of the first licence", numberMax), pageLimit()),
-		read(s, "/v1/market/licences/{id}", "Get a licence", oneLicence, like(id("Number of the licence"), licencePattern, "the number of a licence")).or(http.StatusNotFound),
+		read(s, "/v1/market/holders/{id}", "Get the credits and licenses of an owner", oneHolder, id("The owner")).or(http.StatusNotFound),
+		read(s, "/v1/market/licenses", "List the licenses, in the order in which they were issued", licenses,
+			number(fromParam, "Number of the first license", numberMax), pageLimit()),
+		read(s, "/v1/market/licenses/{id}", "Get a license", oneLicense, like(id("Number of the license"), licensePattern, "the number of a license")).or(http.StatusNotFound),
 		read(s, "/v1/market/epochs", "List the settlements, newest first", epochs,
 			number(beforeParam, "Only settlements before this number", numberMax), pageLimit()),
 	}
@@ -297,10 +297,10 @@ func rights() []right {
 		{access.Agent, "Get the bundle of an entry, with the key that signed it", []string{"/v1/proofs/{id}/bundle", "/v1/sessions/{id}/bundle"}},
 		{access.Agent, "Read what an owner has spent on models, with the key of one of its agents", []string{"/v1/spending"}},
 		{access.Agent, "Recall the memories of an owner and of teams, with the key of one of the owner's agents", []string{"/v1/memories/search", "/v1/memories/{id}"}},
-		{access.Agent, "Ask whether a proof would pass", []string{"/v1/judgements"}},
+		{access.Agent, "Ask whether a proof would pass", []string{"/v1/judgments"}},
 		{access.Agent, "Read the state of sessions, agents, patterns and the market", []string{
 			"/v1/sessions", "/v1/sessions/{id}", "/v1/sessions/{id}/history", "/v1/agents", "/v1/agents/{id}",
-			"/v1/agents/{id}/approvals", "/v1/patterns", "/v1/patterns/{id}", "/v1/market", "/v1/market/holders", "/v1/market/holders/{id}", "/v1/market/licences", "/v1/market/licences/{id}", "/v1/market/epochs",
+			"/v1/agents/{id}/approvals", "/v1/patterns", "/v1/patterns/{id}", "/v1/market", "/v1/market/holders", "/v1/market/holders/{id}", "/v1/market/licenses", "/v1/market/licenses/{id}", "/v1/market/epochs",
 		}},
 		{access.Agent, "List entries and their receipts, without what agents wrote", []string{
 			"/v1/entries", "/v1/entries/{id}", "/v1/entries/counts", "/v1/entries/sessions",

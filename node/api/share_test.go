@@ -137,7 +137,7 @@ func TestNoSenderUsesUpASharedLimit(t *testing.T) {
 				expect("an agent", "2001:db8::1", withKey(c.probe, fsmtest.Key("agent-alice")), http.StatusOK)
 
 				clients.leave()
-				expect("the site afterwards", "2001:db8::1", c.probe, http.StatusOK)
+				expect("the site afterward", "2001:db8::1", c.probe, http.StatusOK)
 			})
 		})
 	}

@@ -170,7 +170,7 @@ func badBody(err error) *failure {
 	return f
 }
 
-// trimSpace removes white space around a JSON value, which tools such as echo add. It does not count towards the envelope's size.
+// trimSpace removes white space around a JSON value, which tools such as echo add. It does not count toward the envelope's size.
 func trimSpace(b []byte) []byte { return bytes.Trim(b, " \t\r\n") }
 
 func (s *Server) submitOne(r *http.Request, body []byte) (*reply, error) {

@@ -269,7 +269,7 @@ func TestBundlesBounded(t *testing.T) {
 		}
 	}
 	if w := call(s, "GET", "/tile/entries/000", ""); w.Code != 200 {
-		t.Errorf("afterwards: %d: memory was not given back", w.Code)
+		t.Errorf("afterward: %d: memory was not given back", w.Code)
 	}
 	if n := counterWith(t, reg, "bizra_http_turned_away_total", "limit", "bundles"); n != 8 {
 		t.Errorf("%v were counted as turned away", n)

@@ -86,7 +86,7 @@ func anchorOf(a *fsm.Anchor) wire.Anchor {
 func (s *Server) link(r *http.Request, a args) (*reply, error) {
 	key := s.provenKey(r)
 	if key == nil {
-		return nil, unauthorised("This request needs a reader token that the child's region has signed for %s with its cosign key. Check both clocks.", s.cfg.Origin)
+		return nil, unauthorized("This request needs a reader token that the child's region has signed for %s with its cosign key. Check both clocks.", s.cfg.Origin)
 	}
 	return s.withAnchorStatus(r, a, func(v view, standing *anchor.Status) (any, error) {
 		child, last, err := v.childRegion(a[childParam], a[regionParam], *key)

@@ -90,7 +90,7 @@ func (v view) mayShow(r *http.Request, index int64) error {
 
 // refusal returns the error for a sender that is neither a reader nor the right agent.
 func (who viewer) refusal(rule string) error {
-	f := unauthorised("%s %s", rule, who.why)
+	f := unauthorized("%s %s", rule, who.why)
 	if who.status != http.StatusUnauthorized {
 		return failf(http.StatusForbidden, "%s", f.Detail)
 	}

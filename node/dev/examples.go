@@ -11,7 +11,7 @@ import (
 // example is an example agent. Each of its sessions has the same steps. It only pretends to run its tool calls.
 type example struct {
 	id, owner string
-	resource  string // that it holds licences for
+	resource  string // that it holds licenses for
 	steps     []step
 }
 
@@ -28,13 +28,13 @@ type step struct {
 
 	merge    string // branch to merge into the main line
 	rollback string // reason to go back to the last success
-	price    int64  // credits to declare for a licence
-	buyFrom  string // owner to buy that licence from
+	price    int64  // credits to declare for a license
+	buyFrom  string // owner to buy that license from
 
 	refused pci.Code // that the region is expected to answer
 }
 
-const licenceUnits = 4 // of each licence of an example agent
+const licenseUnits = 4 // of each license of an example agent
 
 func examples() []example {
 	shell := func(operation, command, description, verb, what string) client.Action {
@@ -80,7 +80,7 @@ func examples() []example {
 			{price: 24},
 			{Action: inProduction("load_orders", "psql -h db-prod -f orders.sql", "Load the orders of last week", "data"), took: 700 * ms},
 			{Action: needs("gpu", 2, shell("train", "python train.py", "Train the ranking model", "run", "code")), took: 2500 * ms},
-			{Action: needs("gpu", 8*licenceUnits, shell("train", "python train.py --large", "Train a larger model", "run", "code")), refused: pci.RejectADLInvalidTx},
+			{Action: needs("gpu", 8*licenseUnits, shell("train", "python train.py --large", "Train a larger model", "run", "code")), refused: pci.RejectADLInvalidTx},
 			{Action: needs("gpu", 1, shell("evaluate", "python evaluate.py", "Compare it with the last model", "run", "code")), took: 900 * ms},
 			{Action: shell("tune", "python tune.py --random", "Try random parameters", "run", "code"), as: client.Sender{SNRScore: 0.6}, refused: pci.RejectSNRBelowMin},
 			{price: 30},

@@ -216,7 +216,7 @@ func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 	return r.Err()
 }
 
-// trade buys another owner's newest licence, or declares a price. An owner aims to hold two or three licences.
+// trade buys another owner's newest license, or declares a price. An owner aims to hold two or three licenses.
 func (w *worker) trade(ctx context.Context, s step) error {
 	h, err := w.client.Holder(ctx, cmp.Or(s.buyFrom, w.owner))
 	if errors.Is(err, client.ErrNotFound) { // that owner has no agent in this region
@@ -225,16 +225,16 @@ func (w *worker) trade(ctx context.Context, s step) error {
 		return err
 	}
 	price := (s.price + time.Now().Unix()%5) * market.Credit
-	trade := operate.Issue(w.resource, licenceUnits, price)
-	switch held := len(h.Licences); {
+	trade := operate.Issue(w.resource, licenseUnits, price)
+	switch held := len(h.Licenses); {
 	case held < 2 && s.buyFrom != "":
 		return nil
 	case s.buyFrom != "":
-		trade = operate.Buy(slices.Max(h.Licences), 50*market.Credit, price)
+		trade = operate.Buy(slices.Max(h.Licenses), 50*market.Credit, price)
 	case held > 3:
-		trade = operate.Release(slices.Max(h.Licences))
+		trade = operate.Release(slices.Max(h.Licenses))
 	case held > 1:
-		trade = operate.Reassess(slices.Min(h.Licences), price)
+		trade = operate.Reassess(slices.Min(h.Licenses), price)
 	}
 	_, err = trade.Submit(ctx, w.client, w.agent)
 	return err

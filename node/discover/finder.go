@@ -38,7 +38,7 @@ const (
 // ErrNotVoter means that a node answered, but did not prove that it votes in the client's region.
 var ErrNotVoter = errors.New("is not a voter of the region")
 
-// Finder keeps track of the voters of one region. It connects only when the client has a request, and closes its connections afterwards, because
+// Finder keeps track of the voters of one region. It connects only when the client has a request, and closes its connections afterward, because
 // a region has far more clients than connections. Each new connection goes to the next voter and begins with the question who votes. A round asks all
 // known nodes. Its methods are safe for concurrent use.
 type Finder struct {
@@ -87,13 +87,13 @@ func NewFinder(h host.Host, trusted *federation.Document, region string, named [
 	return f
 }
 
-// State returns what the finder has learnt.
+// State returns what the finder has learned.
 func (f *Finder) State() []byte {
-	text, _ := json.Marshal(f.learnt()) // it has only bytes and texts
+	text, _ := json.Marshal(f.learned()) // it has only bytes and texts
 	return text
 }
 
-func (f *Finder) learnt() saved {
+func (f *Finder) learned() saved {
 	f.mu.Lock()
 	s := saved{Changes: f.history.changes}
 	f.mu.Unlock()
@@ -111,7 +111,7 @@ func (f *Finder) learnt() saved {
 
 // summary changes whenever the state does. It is much shorter, because changes are only appended.
 func (f *Finder) summary() string {
-	s := f.learnt()
+	s := f.learned()
 	return fmt.Sprint(len(s.Changes), s.Voters)
 }
 
@@ -244,7 +244,7 @@ func (f *Finder) inTurn(ctx context.Context, ask func()) bool {
 	}
 }
 
-// known returns the nodes that the user has named, and those that the finder has learnt of.
+// known returns the nodes that the user has named, and those that the finder has learned of.
 func (f *Finder) known() []peer.AddrInfo {
 	nodes := slices.Clone(f.named)
 	for _, id := range f.book.Peers() {
@@ -295,7 +295,7 @@ func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo) {
 	f.asked, f.due = time.Now(), false
 }
 
-// askAll asks nodes at the same time, and stores the result of each. It returns the nodes of which it has learnt new addresses.
+// askAll asks nodes at the same time, and stores the result of each. It returns the nodes of which it has learned new addresses.
 func (f *Finder) askAll(ctx context.Context, nodes []peer.AddrInfo, results map[peer.ID]error) (more []peer.AddrInfo) {
 	ids := []peer.ID{}
 	for _, n := range nodes {

@@ -1,7 +1,7 @@
 // Package discover lets a client that has no ledger find the current voters of a region. The client trusts one federation document, and
 // the operators that it lists. Every node serves the operators' proofs that changed the voters or the document, and the addresses of the
 // voters. The client verifies the proofs, so a member cannot pass for a voter. Addresses are only hints, because a node proves its key
-// when it is dialled. A client learns of a removal only when it reaches a voter that knows of it.
+// when it is dialed. A client learns of a removal only when it reaches a voter that knows of it.
 package discover
 
 import (

@@ -174,7 +174,7 @@ func periodOf(since string) string {
 	return "since " + since
 }
 
-// chipsOf returns the effects of a call, the most severe first. Only the effect that led to the decision has a colour.
+// chipsOf returns the effects of a call, the most severe first. Only the effect that led to the decision has a color.
 func chipsOf(c *client.Call) []chip {
 	class := row{Call: c}.Class()
 	effects := slices.Clone(c.Effects)

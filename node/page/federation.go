@@ -28,7 +28,7 @@ func around(i, n, rx, ry float64) spot {
 	return spot{X: math.Round(10*rx*sin) / 10, Y: math.Round(-10*ry*cos) / 10}
 }
 
-// disc is a region in the picture. The positions of its dots are relative to its centre.
+// disc is a region in the picture. The positions of its dots are relative to its center.
 type disc struct {
 	*regionRow
 	At      spot
@@ -51,7 +51,7 @@ func (p *networkPage) Upright() bool {
 	return p.Roomy() && !slices.ContainsFunc(p.Rows, func(r *regionRow) bool { return len(r.Region) > 4 })
 }
 
-// Ring places the own region in the centre, and the others around it.
+// Ring places the own region in the center, and the others around it.
 func (p *networkPage) Ring() (discs []disc) {
 	others := float64(len(p.Rows) - 1)
 	for i, r := range p.Rows {

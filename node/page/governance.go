@@ -93,9 +93,9 @@ func (t *tally) Meaning() string {
 	case "budget-exceeded":
 		return "The step used more than was left of its budget."
 	case "unlicensed":
-		return "The owner had no licence for a resource that the step needs."
+		return "The owner had no license for a resource that the step needs."
 	case "self-registered":
-		return "The step needs a licence, which an agent that registered itself cannot hold."
+		return "The step needs a license, which an agent that registered itself cannot hold."
 	case "effects-missing":
 		return "The step did not declare its effects."
 	}

@@ -229,7 +229,7 @@ type passage struct {
 func gatesOf(action string) []client.Gate {
 	switch kind, _, _ := strings.Cut(action, "."); {
 	case action == "session.transition":
-		return client.Gates()[:slices.Index(client.Gates(), client.GateLicence)+1]
+		return client.Gates()[:slices.Index(client.Gates(), client.GateLicense)+1]
 	case kind == "session":
 		return []client.Gate{client.GateProof, client.GateClaims, client.GateStep}
 	case action == "memory.store":

@@ -21,7 +21,7 @@ const (
 
 type marketPage struct {
 	*client.Market // nil if the region has none
-	Licences       *client.Licences
+	Licenses       *client.Licenses
 	Accounts       *client.Holders
 	Epochs         *client.Epochs
 	Refused        *client.Entries // trades that the Gini limit refused
@@ -51,7 +51,7 @@ func (h *Handler) market(q *request) (*content, error) {
 	}
 	var errs [4]error
 	var network *client.Network
-	p.Licences, errs[0] = region.Licences(ctx, max(0, from), marketRows)
+	p.Licenses, errs[0] = region.Licenses(ctx, max(0, from), marketRows)
 	p.Accounts, errs[1] = region.Holders(ctx, values.Get("after"), marketRows)
 	p.Epochs, errs[2] = region.Epochs(ctx, max(0, before), marketRows)
 	network, errs[3] = region.Samples(ctx)
@@ -114,7 +114,7 @@ func (*marketPage) Share(ppm int64) string { return fmt.Sprintf("%.3f", float64(
 // HourlyTax returns the tax on a price for one hour.
 func (*marketPage) HourlyTax(price int64) int64 { return price * market.TaxPercentPerHour / 100 }
 
-// TaxDue returns the tax that the next step or settlement collects from a holder, if none of its licences has lapsed.
+// TaxDue returns the tax that the next step or settlement collects from a holder, if none of its licenses has lapsed.
 func (p *marketPage) TaxDue(h client.Holder) int64 {
 	return int64(float64(p.HourlyTax(h.Declared)) * max(0, p.LogTime.Time().Sub(h.Taxed.Time()).Hours()))
 }

@@ -48,7 +48,7 @@ func TestMarketPage(t *testing.T) {
 			}
 		}
 	}
-	expectWords(t, s.get("/market", http.StatusOK), "Nobody holds a licence", "bizra market issue gpu 1", "The limit has refused no trade")
+	expectWords(t, s.get("/market", http.StatusOK), "Nobody holds a license", "bizra market issue gpu 1", "The limit has refused no trade")
 
 	for range 24 {
 		submit(operate.Issue("gpu", 1, 10*market.Credit), agents["acme"])
@@ -58,11 +58,11 @@ func TestMarketPage(t *testing.T) {
 		t.Fatal("the limit did not refuse the trade")
 	}
 	text := s.get("/market", http.StatusOK)
-	expectWords(t, text, "2 owners hold licences. The Gini coefficient is 0.100, within its limit of 0.350", "gpu 26 of 64 2.00", "acme-agent market.issue 0.484",
+	expectWords(t, text, "2 owners hold licenses. The Gini coefficient is 0.100, within its limit of 0.350", "gpu 26 of 64 2.00", "acme-agent market.issue 0.484",
 		"acme 1 gpu 10.00 0.50", "acme 24 240.00", "limit 0.35")
 	const next = "/market?from=24"
 	if strings.Contains(withoutTags(text), "hooli 2 gpu") || !strings.Contains(text, next) {
-		t.Errorf("the first page has the last licence, or no link to %s:\n%s", next, text)
+		t.Errorf("the first page has the last license, or no link to %s:\n%s", next, text)
 	}
 	expectWords(t, s.get(next, http.StatusOK), "hooli 2 gpu 160.00 8.00", "First page")
 	check.Eventually(t, check.Patience, "a sample has the Gini coefficient", func() bool {

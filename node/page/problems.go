@@ -142,7 +142,7 @@ func (s *regionView) twinProblems() (list []Problem) {
 		if t.Kind == client.TwinRegion {
 			p = Problem{
 				now, "Region " + s.Region + " runs twice" + where, "One of the two was recovered or restored. Both take records, and neither gets those of the other.",
-				"Stop the one that should not run. Practise a restore only where the region cannot be reached.",
+				"Stop the one that should not run. Practice a restore only where the region cannot be reached.",
 			}
 		}
 		list = append(list, p)

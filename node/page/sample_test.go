@@ -69,7 +69,7 @@ func fillSample(ctx context.Context, x *activity.Index, end time.Time) error {
 			entry++
 			is := entry
 			r := &activity.Row{Record: fmt.Sprintf("r%07d", is), Call: client.Call{At: at.UTC().Format(time.RFC3339), Entry: &is, Digest: fmt.Sprintf("%064x", is), AgentID: "ada-laptop." + c.agent, Agent: c.agent, Person: "ada", Host: "ada-laptop",
-				Session: fmt.Sprintf("%s-%s", c.agent, at.Format("0102")), Folder: "/home/ada/" + c.folder, Project: "/home/ada/" + c.folder, Tool: "Bash", Command: c.command, Effects: effect.Normalise(c.effects),
+				Session: fmt.Sprintf("%s-%s", c.agent, at.Format("0102")), Folder: "/home/ada/" + c.folder, Project: "/home/ada/" + c.folder, Tool: "Bash", Command: c.command, Effects: effect.Normalize(c.effects),
 				Main: &c.effects[0], Decision: client.CallAllowed, Part: c.part, Result: "done", TookMillis: random.Int64N(9000), Confirmed: true}}
 			if c.decision != "" {
 				r.Decision, r.Rule, r.Result, r.TookMillis, r.Message = c.decision, c.rule, "", 0, messageOf(c.rule)

@@ -289,7 +289,7 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 	if onlySamples {
 		return n
 	}
-	n.Nodes = rp.peers(nil, rp.Liveness.Neighbours())
+	n.Nodes = rp.peers(nil, rp.Liveness.Neighbors())
 	names, summaries, counts, nearest := rp.Roster.ByID(), rp.Liveness.Summaries(), rp.Liveness.Regions(), map[string]float64{}
 	for _, id := range rp.Host.Network().Peers() {
 		if p := rp.PeerManager.Peer(id); p.LatencyMillis > 0 {

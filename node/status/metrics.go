@@ -223,14 +223,14 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 	credits := func(micro int64) float64 { return float64(micro) / market.Credit }
 	return &marketMetrics{state, []marketGauge{
 		{desc("gini", "Gini coefficient of declared value per holder: after each epoch at most 0.35."), func(s *fsm.MarketStatus) float64 { return s.Gini.Float64() }},
-		{desc("holders", "Owners with a licence."), func(s *fsm.MarketStatus) float64 { return float64(s.Gini.Holders()) }},
-		{desc("declared_credits", "Sum of the prices of all licences."), func(s *fsm.MarketStatus) float64 { return credits(s.Gini.Total()) }},
+		{desc("holders", "Owners with a license."), func(s *fsm.MarketStatus) float64 { return float64(s.Gini.Holders()) }},
+		{desc("declared_credits", "Sum of the prices of all licenses."), func(s *fsm.MarketStatus) float64 { return credits(s.Gini.Total()) }},
 		{desc("supply_credits", "All credits."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Supply) }},
-		{desc("treasury_credits", "Credits that were not granted, or were paid for licences that nobody held."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Treasury) }},
+		{desc("treasury_credits", "Credits that were not granted, or were paid for licenses that nobody held."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Treasury) }},
 		{desc("pot_credits", "Tax to be paid out at the next epoch."), func(s *fsm.MarketStatus) float64 { return credits(s.Head.Pot) }},
 		{desc("epochs", "Epochs settled since the market was founded."), func(s *fsm.MarketStatus) float64 { return float64(s.Head.Epoch) }},
 	}, []unitGauge{
-		{desc("units_issued", "Units under licence, by resource.", "resource"), func(s *fsm.MarketStatus, r market.Resource) float64 { return float64(s.Head.Issued[r]) }},
+		{desc("units_issued", "Units under license, by resource.", "resource"), func(s *fsm.MarketStatus, r market.Resource) float64 { return float64(s.Head.Issued[r]) }},
 		{desc("units_capacity", "All units, by resource.", "resource"), func(s *fsm.MarketStatus, r market.Resource) float64 { return float64(s.Rules.Capacity[r]) }},
 		{desc("unit_price_credits", "Price of a unit that nobody holds, by resource.", "resource"), func(s *fsm.MarketStatus, r market.Resource) float64 { return credits(s.Rules.UnitPrice[r]) }},
 	}}

@@ -6,7 +6,7 @@ import (
 	"github.com/bizra/bizra/fsm/fate"
 )
 
-// The values of [Judgement.DecidedBy].
+// The values of [Judgment.DecidedBy].
 const (
 	DecidedByAgent  = "agent"       // the agent is unknown or revoked
 	DecidedByIhsan  = "ihsan_score" // the claim is below the constitution's minimum

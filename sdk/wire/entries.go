@@ -12,7 +12,7 @@ import (
 // Gate names a check that a proof must pass.
 type Gate string
 
-// The gates. Those up to GateLicence are the way of a session's step.
+// The gates. Those up to GateLicense are the way of a session's step.
 const (
 	GateProof   Gate = "proof"  // signature, form, sender, time, replay, tip and quota: all checks whose refusals make no entry
 	GateClaims  Gate = "claims" // SNR, Ihsan and the hash of the constitution
@@ -21,7 +21,7 @@ const (
 	GateFATE    Gate = "fate"
 	GateStep    Gate = "step"
 	GateBudget  Gate = "budget"
-	GateLicence Gate = "licence"
+	GateLicense Gate = "license"
 	GateGini    Gate = "gini"
 	GateMarket  Gate = "market" // the other checks of a trade
 	GateAction  Gate = "action" // the checks of any other action, such as agent.register
@@ -29,13 +29,13 @@ const (
 
 // Gates lists the gates in the blueprint's order.
 func Gates() []Gate {
-	return []Gate{GateProof, GateClaims, GateRules, GateNTU, GateFATE, GateStep, GateBudget, GateLicence, GateGini, GateMarket, GateAction}
+	return []Gate{GateProof, GateClaims, GateRules, GateNTU, GateFATE, GateStep, GateBudget, GateLicense, GateGini, GateMarket, GateAction}
 }
 
 // Title returns the gate's name for people.
 func (g Gate) Title() string {
 	return map[Gate]string{GateProof: "Signature", GateClaims: "SNR, Ihsan", GateRules: "Rules", GateNTU: "NTU belief", GateFATE: "FATE", GateStep: "Session step",
-		GateBudget: "Budget tier", GateLicence: "Licence", GateGini: "Gini limit", GateMarket: "Market", GateAction: "Action"}[g]
+		GateBudget: "Budget tier", GateLicense: "License", GateGini: "Gini limit", GateMarket: "Market", GateAction: "Action"}[g]
 }
 
 // GateOf returns the gate that refused a proof, or "" if it was accepted.
@@ -54,7 +54,7 @@ func GateOf(r *Receipt) Gate {
 	case r.Code == pci.RejectBudgetExceeded:
 		return GateBudget
 	case r.Code == pci.RejectADLInvalidTx && r.Fate != nil:
-		return GateLicence
+		return GateLicense
 	case r.Code == pci.RejectADLGiniExceeded:
 		return GateGini
 	case strings.HasPrefix(r.Action, "market."):
@@ -95,7 +95,7 @@ type Claims struct {
 	TimeMillis  int64    `json:"time_ms,omitempty"`      // the same
 	SpentTokens int64    `json:"spent_tokens,omitempty"` // of the model call whose result the step records
 	TookMillis  int64    `json:"took_ms,omitempty"`      // duration of the call whose result the step records
-	Resource    string   `json:"resource,omitempty"`     // for which the step needs licences
+	Resource    string   `json:"resource,omitempty"`     // for which the step needs licenses
 	Units       int64    `json:"units,omitempty"`        // of that resource
 }
 

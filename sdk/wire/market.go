@@ -6,10 +6,10 @@ import "github.com/bizra/bizra/fsm/outcome"
 type Market struct {
 	Region    string           `json:"region"`
 	Supply    int64            `json:"supply_micro"`
-	Treasury  int64            `json:"treasury_micro"` // credits that were not granted, or were paid for licences without an owner
+	Treasury  int64            `json:"treasury_micro"` // credits that were not granted, or were paid for licenses without an owner
 	Pot       int64            `json:"pot_micro"`      // tax that is paid out at the next epoch
-	Holders   int64            `json:"holders"`        // number of owners with a licence
-	Declared  int64            `json:"declared_micro"` // sum of the prices of all licences
+	Holders   int64            `json:"holders"`        // number of owners with a license
+	Declared  int64            `json:"declared_micro"` // sum of the prices of all licenses
 	Gini      int64            `json:"gini_ppm"`       // of the holders' declared values
 	GiniLimit int64            `json:"gini_limit_ppm"`
 	GiniAlert int64            `json:"gini_alert_ppm"`
@@ -20,7 +20,7 @@ type Market struct {
 	LogTime   outcome.Time     `json:"log_time"` // time of this state
 }
 
-// NewcomerMay is the range of total values that an owner without licences can declare and be admitted whatever the Gini.
+// NewcomerMay is the range of total values that an owner without licenses can declare and be admitted whatever the Gini.
 // The market may also admit higher values.
 type NewcomerMay struct {
 	Least int64 `json:"least_micro"`
@@ -31,7 +31,7 @@ type NewcomerMay struct {
 type MarketResource struct {
 	Resource string `json:"resource"`
 	Capacity int64  `json:"capacity"` // units
-	Issued   int64  `json:"issued"`   // units with a licence
+	Issued   int64  `json:"issued"`   // units with a license
 	Price    int64  `json:"price_micro"`
 }
 
@@ -39,9 +39,9 @@ type MarketResource struct {
 type Holder struct {
 	Owner    string       `json:"owner"`
 	Balance  int64        `json:"balance_micro"`
-	Declared int64        `json:"declared_micro"` // sum of the prices of its licences
+	Declared int64        `json:"declared_micro"` // sum of the prices of its licenses
 	Taxed    outcome.Time `json:"taxed"`          // tax is paid until this time
-	Licences []int64      `json:"licences"`       // licence numbers, ascending
+	Licenses []int64      `json:"licenses"`       // license numbers, ascending
 }
 
 // Holders is one page of the market's accounts, sorted by owner.
@@ -50,9 +50,9 @@ type Holders struct {
 	Next    string   `json:"next,omitempty"` // the `after` of the next page; "" on the last
 }
 
-// Licence is the right to use some units of a resource. Anybody may buy it at its price.
-type Licence struct {
-	Number   int64        `json:"licence"`
+// License is the right to use some units of a resource. Anybody may buy it at its price.
+type License struct {
+	Number   int64        `json:"license"`
 	Owner    string       `json:"owner"`
 	Resource string       `json:"resource"`
 	Quantity int64        `json:"quantity"`    // units
@@ -62,9 +62,9 @@ type Licence struct {
 	Lapses   outcome.Time `json:"lapses"`   // unless the price is declared again before
 }
 
-// Licences is one page of licences, oldest first.
-type Licences struct {
-	Licences []Licence `json:"licences"`
+// Licenses is one page of licenses, oldest first.
+type Licenses struct {
+	Licenses []License `json:"licenses"`
 	Next     *int64    `json:"next,omitempty"` // the `from` of the next page; nil on the last
 }
 

@@ -239,7 +239,7 @@ type Agent struct {
 	Registered outcome.Time `json:"registered"`         // log time, RFC 3339
 	Revoked    outcome.Time `json:"revoked,omitempty"`  // log time; missing unless revoked
 
-	SelfRegistered bool `json:"self_registered,omitempty"` // it chose its owner's name, so it cannot use that owner's licences
+	SelfRegistered bool `json:"self_registered,omitempty"` // it chose its owner's name, so it cannot use that owner's licenses
 }
 
 // Agents is one page of the registered agents, sorted by agent_id.

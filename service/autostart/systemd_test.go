@@ -82,7 +82,7 @@ func TestSystemd(t *testing.T) {
 		t.Fatal(err)
 	}
 	second := await(t, s, first)
-	// If the disk is full for a minute, the service ends a dozen times. Afterwards, it must start again by itself.
+	// If the disk is full for a minute, the service ends a dozen times. Afterward, it must start again by itself.
 	quick := m.file + ".d"
 	if err := errors.Join(os.Mkdir(quick, 0o700), os.WriteFile(filepath.Join(quick, "quick.conf"), []byte("[Service]\nRestartSec=10ms\n"), 0o600)); err != nil {
 		t.Fatal(err)

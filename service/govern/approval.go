@@ -120,7 +120,7 @@ func (g *Governor) Check(w *ApprovalRequest) error {
 
 func (g *Governor) waitingPath(id string) string { return g.path(dirWaiting, id+".json") }
 
-func (g *Governor) newRequest(c *Call, j *Judgement, r *LogLine) *ApprovalRequest {
+func (g *Governor) newRequest(c *Call, j *Judgment, r *LogLine) *ApprovalRequest {
 	w := &ApprovalRequest{
 		ID: r.ID, At: r.At, AgentID: g.AgentID(c.Agent), Project: r.Project, Folder: r.Folder, Tool: c.Tool, Input: c.Input, Text: c.Input.AppendCanonical(nil),
 		Effects: j.Effects, Rule: j.Rule, Message: j.Message, ToolVersion: c.toolVersion(),
@@ -131,7 +131,7 @@ func (g *Governor) newRequest(c *Call, j *Judgement, r *LogLine) *ApprovalReques
 }
 
 // hasApproval reports whether the files say that a person has signed an approval of a call.
-func (g *Governor) hasApproval(c *Call, j *Judgement, r *LogLine) bool {
+func (g *Governor) hasApproval(c *Call, j *Judgment, r *LogLine) bool {
 	mine := g.newRequest(c, j, r)
 	return slices.ContainsFunc(g.WaitingCalls(), func(w *ApprovalRequest) bool { return w.Approved() && g.isFor(w, mine, c.Session) })
 }
@@ -145,7 +145,7 @@ func (n *runningCall) use(approval, session string, w ApprovalRequest) {
 }
 
 // hold stores a call until a person approves it. If the same call waits already or is approved, hold returns that one.
-func (g *Governor) hold(c *Call, j *Judgement, r *LogLine) (*ApprovalRequest, error) {
+func (g *Governor) hold(c *Call, j *Judgment, r *LogLine) (*ApprovalRequest, error) {
 	w, all := g.newRequest(c, j, r), g.WaitingCalls()
 	var same *ApprovalRequest
 	for _, other := range all { // equal calls that were made at the same moment have a file each

@@ -192,7 +192,7 @@ func TestRefuse(t *testing.T) {
 // TestWaitingCallsAreBounded makes more calls than may wait.
 func TestWaitingCallsAreBounded(t *testing.T) {
 	h := newHome(t)
-	j := &Judgement{Decision: effect.Ask}
+	j := &Judgment{Decision: effect.Ask}
 	for i := range waitingMax + 5 {
 		e := eventFor(t, bashBefore("s1", "t", askedCommand+strings.Repeat(" ", i)))
 		if _, err := h.hold(e, j, &LogLine{ID: newLogID(), At: timeText(time.Now().Add(time.Duration(i) * time.Millisecond))}); err != nil {
@@ -355,7 +355,7 @@ func TestHomeWithPatternInItsPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	e := &Call{Tool: "Bash"}
-	if _, err := h.hold(e, &Judgement{}, &LogLine{ID: newLogID(), At: timeText(time.Now())}); err != nil {
+	if _, err := h.hold(e, &Judgment{}, &LogLine{ID: newLogID(), At: timeText(time.Now())}); err != nil {
 		t.Fatal(err)
 	}
 	if all := h.WaitingCalls(); len(all) != 1 {

@@ -37,7 +37,7 @@ func (g *Governor) Before(ctx context.Context, c *Call) Decision {
 }
 
 // judge decides about a tool call and starts its log record.
-func (g *Governor) judge(c *Call, at time.Time) (*LogLine, *Judgement) {
+func (g *Governor) judge(c *Call, at time.Time) (*LogLine, *Judgment) {
 	judge, err := g.liveJudge()
 	live := liveCall(c, g.Dir)
 	j := judge.judgeExcept(live, g.falseAlarmsOf(c))
@@ -124,7 +124,7 @@ func (g *Governor) before(ctx context.Context, c *Call, began time.Time) (d Deci
 const unsignedHint = " Also tell the user that changes of bizra's rules or settings wait for their signature: `bizra status` shows them."
 
 // answerOnce decides about a call and records it, unless it is a repeat with the same answer. log writes the call's line to the log.
-func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgement, r *LogLine, n *runningCall, log func()) (Decision, error) {
+func (g *Governor) answerOnce(ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall, log func()) (Decision, error) {
 	earlier, err := g.lockAnswers(ctx, c.Session, c.ID)
 	if err != nil {
 		return Decision{}, err
@@ -190,8 +190,8 @@ func (g *Governor) admit(c *Call, n *runningCall) error {
 	return err
 }
 
-// enforce turns a judgement into a decision.
-func (g *Governor) enforce(ctx context.Context, c *Call, j *Judgement, r *LogLine, n *runningCall, first *firstDoor) (Decision, error) {
+// enforce turns a judgment into a decision.
+func (g *Governor) enforce(ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall, first *firstDoor) (Decision, error) {
 	switch {
 	case j.Decision == effect.Allow || r.Observed:
 		return g.allow(), nil
@@ -212,7 +212,7 @@ func (g *Governor) allow() Decision {
 }
 
 // needApproval denies a call until a person has signed an approval, which it then uses.
-func (g *Governor) needApproval(ctx context.Context, c *Call, j *Judgement, r *LogLine, n *runningCall) (Decision, error) {
+func (g *Governor) needApproval(ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall) (Decision, error) {
 	if r.Decision == effect.Deny {
 		return Decision{Verdict: effect.Deny, Reason: fmt.Sprintf(
 			"%s The call has %d bytes, and a person can approve at most %d. Divide it into smaller calls.", j.reason(), len(c.Input.AppendCanonical(nil)), readableMax)}, nil
@@ -249,7 +249,7 @@ func (g *Governor) needApproval(ctx context.Context, c *Call, j *Judgement, r *L
 }
 
 // reason explains a denial to the agent and the user.
-func (j *Judgement) reason() string {
+func (j *Judgment) reason() string {
 	verb := "denies"
 	if j.Decision == effect.Ask {
 		verb = "lets a person decide about"

@@ -117,7 +117,7 @@ func (c Config) Validate() error {
 	return err
 }
 
-// parseConfig refuses unknown members. Otherwise a misspelt option would be ignored silently.
+// parseConfig refuses unknown members. Otherwise a misspelled option would be ignored silently.
 func parseConfig(text []byte) (Config, error) {
 	var c Config
 	dec := json.NewDecoder(bytes.NewReader(text))

@@ -78,7 +78,7 @@ func process(t *testing.T, h *Governor, event string, at int) (out string, kille
 	return o.String(), false
 }
 
-// TestKilled kills the hook at every point while it records a denial, a call and the end of a turn. Afterwards,
+// TestKilled kills the hook at every point while it records a denial, a call and the end of a turn. Afterward,
 // nothing may be lost, doubled or reordered.
 func TestKilled(t *testing.T) {
 	n := region(t)

@@ -132,7 +132,7 @@ func (g *Governor) falseAlarmsOf(c *Call) func(secret.Credential) bool {
 }
 
 // judgeExcept is like [Judge.Judge], but takes false alarms for ordinary text. It lists them among the secrets.
-func (j *Judge) judgeExcept(call guard.Call, isFalseAlarm func(secret.Credential) bool) Judgement {
+func (j *Judge) judgeExcept(call guard.Call, isFalseAlarm func(secret.Credential) bool) Judgment {
 	var secrets []secret.Credential
 	seen := map[string]bool{}
 	call.FalseAlarm = func(found secret.Credential) bool {
@@ -172,8 +172,8 @@ func (g *Governor) settleFalseAlarms(ctx context.Context, c *Call, secrets []sec
 }
 
 // judgeRequest is like [Judge.judgeModel], but lets false alarms pass. The text says where the other secrets are.
-// It is not in the judgement, because the names of files must stay out of the ledger.
-func (g *Governor) judgeRequest(ctx context.Context, judge *Judge, request *ModelCall) (Judgement, string) {
+// It is not in the judgment, because the names of files must stay out of the ledger.
+func (g *Governor) judgeRequest(ctx context.Context, judge *Judge, request *ModelCall) (Judgment, string) {
 	judged := judge.judgeModel(request)
 	if len(judged.secrets) == 0 || judged.Decision != effect.Deny || g.Config.Mode == Observe {
 		return judged, ""

@@ -17,7 +17,7 @@ import (
 // All other calls are denied, with an explanation.
 
 // withoutRecord answers a call that could not be recorded.
-func (g *Governor) withoutRecord(ctx context.Context, c *Call, j *Judgement, n *runningCall, fault error) Decision {
+func (g *Governor) withoutRecord(ctx context.Context, c *Call, j *Judgment, n *runningCall, fault error) Decision {
 	if g.Config.Mode == Observe {
 		return Decision{Verdict: effect.Allow, Warning: "bizra could not record this call: " + Explain(fault)}
 	}
@@ -41,7 +41,7 @@ func WithoutHome(c *Call, dir string, fault error) Decision {
 	return d
 }
 
-func answerFault(c *Call, j *Judgement, fault error) Decision {
+func answerFault(c *Call, j *Judgment, fault error) Decision {
 	why := Explain(fault)
 	switch {
 	case j.Decision != effect.Allow:
@@ -73,7 +73,7 @@ const (
 )
 
 // onlyReads reports whether a call certainly changes nothing. Its effects do not show that, because harmless changes have none.
-func onlyReads(c *Call, j *Judgement) bool {
+func onlyReads(c *Call, j *Judgment) bool {
 	if slices.ContainsFunc(j.Effects, func(e effect.Effect) bool { return e.Does != "read" }) {
 		return false
 	}

@@ -119,7 +119,7 @@ func TestOldEnvelopes(t *testing.T) {
 }
 
 // TestAnswersWithoutAReceipt uses a node that refuses a record before the region decides about it. No record may be lost,
-// and the user must learn the reason. Afterwards, the region accepts the waiting records.
+// and the user must learn the reason. Afterward, the region accepts the waiting records.
 //
 //test:e2e
 func TestAnswersWithoutAReceipt(t *testing.T) {

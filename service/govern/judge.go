@@ -35,8 +35,8 @@ func NewJudge(p *Policy) *Judge {
 	return j
 }
 
-// Judgement is the decision about a tool call, with its reason.
-type Judgement struct {
+// Judgment is the decision about a tool call, with its reason.
+type Judgment struct {
 	Decision effect.Verdict
 	Rule     string          // name of the rule that decided; "" if none did
 	Message  string          // message of the rule
@@ -52,7 +52,7 @@ type Judgement struct {
 }
 
 // Judge decides about a tool call.
-func (j *Judge) Judge(c guard.Call) Judgement {
+func (j *Judge) Judge(c guard.Call) Judgment {
 	got := j.byOwnRules(c)
 	if j.floor != nil {
 		if least := j.floor.Judge(c); least.Decision.Stricter(got.Decision) {
@@ -62,13 +62,13 @@ func (j *Judge) Judge(c guard.Call) Judgement {
 	return got
 }
 
-func (j *Judge) byOwnRules(c guard.Call) Judgement {
+func (j *Judge) byOwnRules(c guard.Call) Judgment {
 	findings := j.guard.Examine(c)
 	all := make([]effect.Effect, len(findings))
 	for i, f := range findings {
 		all[i] = f.Effect
 	}
-	got := Judgement{Decision: effect.Allow, Effects: guard.Effects(findings), Policy: j.hash, findings: findings}
+	got := Judgment{Decision: effect.Allow, Effects: guard.Effects(findings), Policy: j.hash, findings: findings}
 	if len(all) > 0 {
 		got.Main = &all[0]
 	}
@@ -96,7 +96,7 @@ type Machine struct {
 }
 
 // JudgeCall decides about a call as the hook does. It records nothing.
-func (j *Judge) JudgeCall(c *Call, m Machine) Judgement { return j.Judge(m.call(j.tools.apply(c))) }
+func (j *Judge) JudgeCall(c *Call, m Machine) Judgment { return j.Judge(m.call(j.tools.apply(c))) }
 
 // call returns what the guard needs to know about a call.
 func (m Machine) call(c *Call) guard.Call {
@@ -147,7 +147,7 @@ func liveCall(c *Call, dir string) guard.Call {
 
 // CheckCommand decides about a shell command as if an agent ran it in a folder of this machine. It records nothing.
 // own is the governor's home; with "", the guard knows only ~/.bizra.
-func (j *Judge) CheckCommand(command, folder, own string) Judgement {
+func (j *Judge) CheckCommand(command, folder, own string) Judgment {
 	call := Machine{Own: own}.call(j.tools.apply(&Call{Tool: "Bash", Folder: folder}))
 	call.Input = map[string]any{"command": command}
 	return j.Judge(call)

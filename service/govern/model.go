@@ -172,7 +172,7 @@ func (m *ModelCall) asCall() (*Call, error) {
 }
 
 // judgeTier decides about a request without secrets. Its effect is to send files, with the label of the tier.
-func (j *Judge) judgeTier(tier string) Judgement {
+func (j *Judge) judgeTier(tier string) Judgment {
 	sent := effect.Effect{Does: "send", What: "files", Where: "local", Labels: effect.Labels("model-" + tier)}
 	if tier == TierPool {
 		sent.Where = "remote"
@@ -185,7 +185,7 @@ func (j *Judge) judgeTier(tier string) Judgement {
 }
 
 // judgeModel decides about a request. It also sends a secret, if it has one and a rule is against that.
-func (j *Judge) judgeModel(m *ModelCall) Judgement {
+func (j *Judge) judgeModel(m *ModelCall) Judgment {
 	got := j.judgeTier(m.Tier)
 	sent := got.Effects[0]
 	leaked := sent
@@ -205,8 +205,8 @@ func (j *Judge) judgeModel(m *ModelCall) Judgement {
 }
 
 // decide applies the rules to effects that are sorted and distinct.
-func (j *Judge) decide(effects []effect.Effect) Judgement {
-	got := Judgement{Decision: effect.Allow, Effects: effects, Main: &effects[0], Policy: j.hash}
+func (j *Judge) decide(effects []effect.Effect) Judgment {
+	got := Judgment{Decision: effect.Allow, Effects: effects, Main: &effects[0], Policy: j.hash}
 	if v := effect.Decide(j.rules, effects); v.Rule >= 0 {
 		rule := j.rules[v.Rule]
 		got.Decision, got.Rule, got.Message, got.Main = rule.Decision, rule.Name, rule.Message, &effects[v.Effect]
@@ -220,7 +220,7 @@ func (j *Judge) decide(effects []effect.Effect) Judgement {
 }
 
 // newModelNote returns the note of a model call. It has no digest of the request yet, because that would delay the first token.
-func (g *Governor) newModelNote(m *ModelCall, c *Call, j *Judgement, r *LogLine, at time.Time) *runningCall {
+func (g *Governor) newModelNote(m *ModelCall, c *Call, j *Judgment, r *LogLine, at time.Time) *runningCall {
 	d := transition(stateComputing, "ask_model", "send", map[string]string{"tool": ToolModel}, "A request of an agent to a model, as the gateway received it.")
 	d.Meta["inference"] = r.Model
 	n := g.noteOf(c, j, r, at, d, RecordDigest)
@@ -366,7 +366,7 @@ func (g *Governor) RecordAudit(ctx context.Context, agent string, verdict *clien
 	return id, g.report(ctx, c, func(ctx context.Context, g *Governor) error {
 		r := &LogLine{ID: id, At: timeText(now), Agent: agentName(agent), Session: c.Session, Tool: c.Tool, Audit: verdict, Decision: effect.Allow}
 		d := transition(stateComputing, "audit_answer", "read", map[string]string{"tool": c.Tool}, "An auditor's verdict on whether an answer came from the model that its receipt names.")
-		n := g.noteOf(c, &Judgement{Effects: []effect.Effect{}}, r, now, d, RecordDigest)
+		n := g.noteOf(c, &Judgment{Effects: []effect.Effect{}}, r, now, d, RecordDigest)
 		step := n.suspended("an answer was audited", nil, map[string]any{"audit": verdict, "result": ResultDone})
 		g.log(r)
 		if err := g.putCall(ctx, c.Session, n, "", &LogLine{ID: id, Result: ResultDone}, func(*turn) []Step { return []Step{step} }); err != nil {

@@ -45,7 +45,7 @@ var redLine = sync.OnceValue(func() *regexp.Regexp { //nolint:gochecknoglobals /
 		`error TS\d+|:\d+: error:|BUILD FAIL|ERROR task failed|\bmake(\[\d+\])?: \*\*\*|npm (ERR!|error)|ELIFECYCLE|ERR_PNPM|Some tests failed|command not found`)
 })
 
-var colours = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\\u001[bB]\[[0-9;]*[mK]`) }) //nolint:gochecknoglobals // compiled once
+var colors = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\\u001[bB]\[[0-9;]*[mK]`) }) //nolint:gochecknoglobals // compiled once
 
 // isRed reports whether a command runs a check, and the beginning or the end of its output shows a failure.
 func isRed(command string, output []byte) bool {
@@ -57,7 +57,7 @@ func isRed(command string, output []byte) bool {
 	}
 	// Each CLI has its own JSON around the text. So each string becomes lines, which also works for JSON that was cut.
 	lines := strings.NewReplacer(`\\`, `\`, `\"`, `'`, `\n`, "\n", `\r`, "\n", `\t`, " ", `"`, "\n")
-	return redLine().MatchString(lines.Replace(colours().ReplaceAllString(string(output), "")))
+	return redLine().MatchString(lines.Replace(colors().ReplaceAllString(string(output), "")))
 }
 
 func runsCheck(command string) (runs bool) {

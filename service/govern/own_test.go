@@ -51,7 +51,7 @@ func TestSecurityTheGuardGuardsItself(t *testing.T) {
 
 func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
 	j := NewJudge(DefaultPolicy())
-	judge := func(tool, name, value string) Judgement {
+	judge := func(tool, name, value string) Judgment {
 		return j.Judge(guard.Call{Tool: tool, Input: map[string]any{name: value}, Dir: "/home/ada/shop", Home: "/home/ada"})
 	}
 	for command, want := range map[string]effect.Verdict{

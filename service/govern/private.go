@@ -88,8 +88,8 @@ func withoutMemoryArguments(command string) string {
 	return strings.Join(append(kept, command[from:]), withheldWords)
 }
 
-// withholdMemories cuts the parts of a call that a judgement quotes, where a memory's words may begin.
-func (j *Judgement) withholdMemories() {
+// withholdMemories cuts the parts of a call that a judgment quotes, where a memory's words may begin.
+func (j *Judgment) withholdMemories() {
 	cut := func(part *string) {
 		if at := memoryMention().FindStringIndex(*part); at != nil {
 			*part = (*part)[:at[1]]

@@ -188,8 +188,8 @@ func (g *Governor) inputDigest(c *Call) string {
 	return g.keyed("input", string(c.Input.AppendCanonical(nil)))
 }
 
-// newRunningCall returns the note of a tool call and its judgement.
-func (g *Governor) newRunningCall(c *Call, j *Judgement, r *LogLine, at time.Time) *runningCall {
+// newRunningCall returns the note of a tool call and its judgment.
+func (g *Governor) newRunningCall(c *Call, j *Judgment, r *LogLine, at time.Time) *runningCall {
 	input, how := g.record(c.Tool, c.Input.AppendCanonical(nil), j.private)
 	kind := operationType(j.Effects)
 	if len(j.Effects) == 0 && !onlyReads(c, j) { // the guard found nothing, which is no evidence of a read
@@ -200,7 +200,7 @@ func (g *Governor) newRunningCall(c *Call, j *Judgement, r *LogLine, at time.Tim
 }
 
 // noteOf completes the first step of a call, and returns the call's note. how describes the form of the input.
-func (g *Governor) noteOf(c *Call, j *Judgement, r *LogLine, at time.Time, d *stepData, how string) *runningCall {
+func (g *Governor) noteOf(c *Call, j *Judgment, r *LogLine, at time.Time, d *stepData, how string) *runningCall {
 	d.Effects = j.Effects
 	m := d.Meta
 	m["record"], m["at"], m["event"], m["cli"], m["cli_session"], m["person"] = how, timeText(at), c.Event, agentName(c.Agent), c.Session, g.Config.Person
@@ -228,7 +228,7 @@ func (g *Governor) noteOf(c *Call, j *Judgement, r *LogLine, at time.Time, d *st
 }
 
 // denied returns the step for a call that did not run. The region refuses it by the same rule.
-func (n *runningCall) denied(j *Judgement) Step {
+func (n *runningCall) denied(j *Judgment) Step {
 	d := n.Data
 	d.Approval, d.Meta["verdict"], d.Meta["rule"] = "", verdictDenied, j.Rule
 	return d.step()

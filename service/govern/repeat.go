@@ -14,7 +14,7 @@ import (
 // An agent may find a way to write them, so they never decide: a repeat is judged again, and is not recorded if it gets the same answer.
 //
 // The session and the id of a call choose one of 256 files, which is also the call's lock. Each line has a key, the id of a log record and
-// an answer. The line is written before the call is recorded, and confirmed afterwards. If a process is killed in between, a repeat looks
+// an answer. The line is written before the call is recorded, and confirmed afterward. If a process is killed in between, a repeat looks
 // for the record. The files are not synced, so after a crash of the machine a repeat may be recorded again.
 
 // answersBytesMax is the size at which a file loses its older half. The other half has about 150 calls, so the newest 20,000 are known.

@@ -82,7 +82,7 @@ func (g *Governor) NewStanding(rule, project, toolVersion string) (*Standing, er
 }
 
 // standingOf describes the standing approval that a call needs.
-func (g *Governor) standingOf(c *Call, j *Judgement) (*Standing, error) {
+func (g *Governor) standingOf(c *Call, j *Judgment) (*Standing, error) {
 	return g.NewStanding(j.Rule, realProject(c.Folder), c.toolVersion())
 }
 
@@ -207,7 +207,7 @@ func (g *Governor) covers(s *Standing, c *Call) bool {
 }
 
 // useStanding reports whether the region has accepted a call under a standing approval. If not, a person is asked as usual.
-func (g *Governor) useStanding(ctx context.Context, c *Call, j *Judgement, r *LogLine, n *runningCall) bool {
+func (g *Governor) useStanding(ctx context.Context, c *Call, j *Judgment, r *LogLine, n *runningCall) bool {
 	s, err := g.standingOf(c, j)
 	if err != nil || missing(g.standingPath(s.ID, n.Agent)) || !g.covers(s, c) {
 		return false
@@ -232,7 +232,7 @@ func (g *Governor) useStanding(ctx context.Context, c *Call, j *Judgement, r *Lo
 }
 
 // standingHint returns a sentence for a question, if a standing approval could have prevented it. waiting is the call's id, if it waits.
-func (g *Governor) standingHint(c *Call, j *Judgement, waiting string) string {
+func (g *Governor) standingHint(c *Call, j *Judgment, waiting string) string {
 	s, err := g.standingOf(c, j)
 	if err != nil || !g.Protected() || s.ToolVersion != "" && waiting == "" || !missing(g.standingPath(s.ID, g.AgentID(c.Agent))) || !g.covers(s, c) {
 		return ""

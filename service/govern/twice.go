@@ -101,7 +101,7 @@ func (g *Governor) AfterPassed(ctx context.Context, c Call, r Result) error {
 }
 
 // join adds what the second door knows to the first one's note.
-func (g *Governor) join(first *firstDoor, c *Call, j *Judgement, earlier *answers) error {
+func (g *Governor) join(first *firstDoor, c *Call, j *Judgment, earlier *answers) error {
 	if c.Event == EventMCP { // the hook reports the result, in its own session
 		earlier.add(g.resultKey(c), answer{record: first.Record})
 	}
@@ -117,7 +117,7 @@ func approvedPurpose(event any, id string) string {
 }
 
 // sharesApproval reports whether the region shows that the first door has used an approval for this call, which still runs.
-func (g *Governor) sharesApproval(ctx context.Context, first *firstDoor, c *Call, j *Judgement) bool {
+func (g *Governor) sharesApproval(ctx context.Context, first *firstDoor, c *Call, j *Judgment) bool {
 	if first == nil || first.Request == nil || !strings.HasPrefix(first.Session, g.sessionPrefix(approvedPurpose(first.event, c.ID))) {
 		return false
 	}
@@ -156,7 +156,7 @@ func (g *Governor) sharesApproval(ctx context.Context, first *firstDoor, c *Call
 }
 
 // isAlsoFor reports whether a call that a person approved at the first door has all that a rule is against at the second.
-func (g *Governor) isAlsoFor(w *ApprovalRequest, c *Call, j *Judgement) bool {
+func (g *Governor) isAlsoFor(w *ApprovalRequest, c *Call, j *Judgment) bool {
 	atHook := g.tools.apply(&Call{Tool: w.Tool})
 	if c.Event != EventMCP && w.Folder != c.Folder || w.ToolVersion != c.toolVersion() && w.ToolVersion != atHook.toolVersion() {
 		return false

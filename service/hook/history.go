@@ -156,7 +156,7 @@ func (h *History) judge(file string, c *pastCall) {
 	if !h.count(file, c, m.Project == "" && !isFolder(c.folder)) {
 		return
 	}
-	v := govern.Judgement{Decision: effect.Deny, Rule: ruleUnreadable}
+	v := govern.Judgment{Decision: effect.Deny, Rule: ruleUnreadable}
 	if input, err := govern.ParseInput(c.input); err == nil {
 		v = h.Judge.JudgeCall(&govern.Call{Tool: c.tool, Input: input, Folder: c.folder}, m)
 	}

@@ -24,7 +24,7 @@ import (
 type Options struct {
 	Dir      string           // the home; default: [userhome.ForHook]
 	Governor *govern.Governor // of that home; if it is nil, Run opens one
-	// Caller is the hook's process. If it does not name the CLI, Run recognises the CLI by the event.
+	// Caller is the hook's process. If it does not name the CLI, Run recognizes the CLI by the event.
 	Caller relay.Caller
 	In     io.Reader // the event
 	Out    io.Writer // the answer

@@ -40,11 +40,11 @@ const (
 func Run(ctx context.Context) error {
 	signal.Ignore(os.Interrupt, syscall.SIGPIPE)
 	ctx = context.WithoutCancel(ctx)
-	signalled, release := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGHUP)
+	signaled, release := signal.NotifyContext(ctx, syscall.SIGTERM, syscall.SIGHUP)
 	defer release()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	defer context.AfterFunc(signalled, func() { time.AfterFunc(stopAfter, stop) })()
+	defer context.AfterFunc(signaled, func() { time.AfterFunc(stopAfter, stop) })()
 	g := attach.Open(ctx, os.Stderr)
 	serve(ctx, g, os.Stdin, os.Stdout)
 	return g.Close(ctx)

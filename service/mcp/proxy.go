@@ -167,13 +167,13 @@ func (p *proxy) fromClient(ctx context.Context, line []byte) {
 
 // accept queues a message of the client: a tool call for the judge, and any other for the server.
 func (p *proxy) accept(ctx context.Context, m *message) error {
-	var cancelled *call
-	defer func() { p.finish(cancelled, true, m.params) }() // without the lock
+	var canceled *call
+	defer func() { p.finish(canceled, true, m.params) }() // without the lock
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r := p.open[keyOf(m.params.At("requestId"))]; m.method == methodCancel && r != nil {
 		r.end()
-		if cancelled = r.call; r.sent { // otherwise the judge's queue still holds it, so its bytes must count
+		if canceled = r.call; r.sent { // otherwise the judge's queue still holds it, so its bytes must count
 			p.forget(r)
 		}
 	}

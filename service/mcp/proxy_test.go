@@ -340,8 +340,8 @@ func FuzzMessage(f *testing.F) {
 	})
 }
 
-// TestCancelledCallsStillCount: otherwise a client could fill the memory with large calls that it cancels while the judge is busy.
-func TestCancelledCallsStillCount(t *testing.T) {
+// TestCanceledCallsStillCount: otherwise a client could fill the memory with large calls that it cancels while the judge is busy.
+func TestCanceledCallsStillCount(t *testing.T) {
 	p := &proxy{calls: make(chan *request, requestsMax), toServer: make(chan *message, requestsMax), open: map[string]*request{}}
 	line := make([]byte, messageBytesMax)
 	for id := range heldBytesMax/messageBytesMax + 1 {

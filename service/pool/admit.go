@@ -35,7 +35,7 @@ const (
 type Region interface {
 	Agent(ctx context.Context, id string) (*client.AgentRecord, error)
 	Holder(ctx context.Context, owner string) (*client.Holder, error)
-	Licence(ctx context.Context, number int64) (*client.Licence, error)
+	License(ctx context.Context, number int64) (*client.License, error)
 	Market(ctx context.Context) (*client.Market, error)
 }
 
@@ -79,9 +79,9 @@ func (p *Provider) remember(from peer.ID) {
 	}
 }
 
-// admit asks the region about a caller, and returns the licences that it may use. Nothing is cached, so a revocation or a sale applies
+// admit asks the region about a caller, and returns the licenses that it may use. Nothing is cached, so a revocation or a sale applies
 // to the next request.
-func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*client.Licence, *reply) {
+func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*client.License, *reply) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	unanswered := func(err error) *reply {
@@ -102,26 +102,26 @@ func (p *Provider) admit(ctx context.Context, from peer.ID, agentID string) ([]*
 	if err != nil {
 		return nil, unanswered(err)
 	}
-	licences, err := p.licencesOf(ctx, a.Owner, max(int64(m.LogTime), time.Now().UnixMilli()))
+	licenses, err := p.licensesOf(ctx, a.Owner, max(int64(m.LogTime), time.Now().UnixMilli()))
 	if err != nil {
 		return nil, unanswered(err)
 	}
-	if len(licences) == 0 {
+	if len(licenses) == 0 {
 		price := int64(market.Credit)
 		if m.Holders > 0 { // otherwise any price passes, and Sure is the highest
 			price = max(m.Newcomer.Sure, price)
 		}
 		trade := fmt.Sprintf("--price %s --key %s --agent-id %s", market.FormatCredits(price), keyFileMark, agentID)
-		return nil, refuse(http.StatusPaymentRequired, "owner %s has no licence for inference. Get one with `bizra market issue inference 1 %s`. "+
-			"If no unit is free, choose from `bizra market licences --resource inference`, and run `bizra market buy LICENCE %[2]s`. "+
+		return nil, refuse(http.StatusPaymentRequired, "owner %s has no license for inference. Get one with `bizra market issue inference 1 %s`. "+
+			"If no unit is free, choose from `bizra market licenses --resource inference`, and run `bizra market buy LICENSE %[2]s`. "+
 			"An operator grants credits with `bizra market pay %s 100 --operator-key FILE`", a.Owner, trade, format.Shell(a.Owner))
 	}
-	return licences, nil
+	return licenses, nil
 }
 
-// licencesOf returns an owner's licences for inference. The region lists a licence until the next settlement, even if it has lapsed or its
+// licensesOf returns an owner's licenses for inference. The region lists a license until the next settlement, even if it has lapsed or its
 // tax cannot be paid, and an idle region settles nothing. So this settles as the market would.
-func (p *Provider) licencesOf(ctx context.Context, owner string, nowMillis int64) (valid []*client.Licence, _ error) {
+func (p *Provider) licensesOf(ctx context.Context, owner string, nowMillis int64) (valid []*client.License, _ error) {
 	h, err := p.cfg.Region.Holder(ctx, owner)
 	if errors.Is(err, client.ErrNotFound) {
 		return nil, nil
@@ -129,8 +129,8 @@ func (p *Provider) licencesOf(ctx context.Context, owner string, nowMillis int64
 		return nil, err
 	}
 	balance := float64(h.Balance)
-	for _, number := range h.Licences {
-		l, err := p.cfg.Region.Licence(ctx, number)
+	for _, number := range h.Licenses {
+		l, err := p.cfg.Region.License(ctx, number)
 		if errors.Is(err, client.ErrNotFound) {
 			continue
 		} else if err != nil {
@@ -145,12 +145,12 @@ func (p *Provider) licencesOf(ctx context.Context, owner string, nowMillis int64
 	return valid, nil
 }
 
-// takeUnit takes a unit of one of the licences. It counts by licence and not by owner, so selling a licence does not double its units.
-func (p *Provider) takeUnit(licences []*client.Licence) (taken *client.Licence, refusal *reply) {
+// takeUnit takes a unit of one of the licenses. It counts by license and not by owner, so selling a license does not double its units.
+func (p *Provider) takeUnit(licenses []*client.License) (taken *client.License, refusal *reply) {
 	for limit := time.After(unitWait); ; {
 		p.mu.Lock()
 		freed := p.freed
-		for _, l := range licences {
+		for _, l := range licenses {
 			if p.inUse[l.Number] < l.Quantity {
 				p.inUse[l.Number]++
 				p.mu.Unlock()
@@ -161,13 +161,13 @@ func (p *Provider) takeUnit(licences []*client.Licence) (taken *client.Licence, 
 		select {
 		case <-freed:
 		case <-limit:
-			return nil, refuse(http.StatusTooManyRequests, "all units of the licences of %s are in use, and a unit is one request at a time: "+
-				"wait for an answer, or get more units with `bizra market issue inference`", licences[0].Owner)
+			return nil, refuse(http.StatusTooManyRequests, "all units of the licenses of %s are in use, and a unit is one request at a time: "+
+				"wait for an answer, or get more units with `bizra market issue inference`", licenses[0].Owner)
 		}
 	}
 }
 
-func (p *Provider) freeUnit(l *client.Licence) {
+func (p *Provider) freeUnit(l *client.License) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.inUse[l.Number]--; p.inUse[l.Number] == 0 {

@@ -27,12 +27,12 @@ import (
 	"github.com/bizra/bizra/service/pool/receipt"
 )
 
-// region has one agent, whose owner has one licence.
+// region has one agent, whose owner has one license.
 type region struct {
 	mu      sync.Mutex
 	agent   client.AgentRecord
 	holder  client.Holder
-	licence client.Licence
+	license client.License
 	fault   error
 }
 
@@ -55,8 +55,8 @@ func (r *region) Holder(context.Context, string) (h *client.Holder, _ error) {
 	return h, nil
 }
 
-func (r *region) Licence(context.Context, int64) (l *client.Licence, err error) {
-	r.change(func(r *region) { l, err = new(r.licence), r.fault })
+func (r *region) License(context.Context, int64) (l *client.License, err error) {
+	r.change(func(r *region) { l, err = new(r.license), r.fault })
 	return l, err
 }
 
@@ -76,7 +76,7 @@ func answers(status int, text string) backend {
 	}
 }
 
-// hangs sends one event, and then waits until the request is cancelled.
+// hangs sends one event, and then waits until the request is canceled.
 func hangs(r *http.Request) (*http.Response, error) {
 	rest, w := io.Pipe()
 	context.AfterFunc(r.Context(), func() { w.CloseWithError(r.Context().Err()) })
@@ -97,8 +97,8 @@ func share(t *testing.T, b backend, timeout time.Duration) *fixture {
 	t.Helper()
 	now := outcome.Time(time.Now().UnixMilli())
 	f := &fixture{t: t, key: pci.NewKeyFromSeed([32]byte{1}), region: &region{
-		holder:  client.Holder{Balance: market.Credit, Taxed: now, Licences: []int64{7}},
-		licence: client.Licence{Number: 7, Owner: "acme", Resource: "inference", Quantity: 1, Price: market.Credit, Lapses: now + 24*market.EpochMillis},
+		holder:  client.Holder{Balance: market.Credit, Taxed: now, Licenses: []int64{7}},
+		license: client.License{Number: 7, Owner: "acme", Resource: "inference", Quantity: 1, Price: market.Credit, Lapses: now + 24*market.EpochMillis},
 	}}
 	f.region.agent.Agent = client.Agent{AgentID: "ada", Owner: "acme", PublicKey: fmt.Sprintf("%x", f.key.Public())}
 	offer := &Offer{Target: models.Target{Backend: models.Backend{URL: "http://backend"}, Model: "m", Weights: "w", Transport: b}, TokensMax: 64, Timeout: timeout}
@@ -149,10 +149,10 @@ func TestWhoMayUseASharedModel(t *testing.T) {
 		"another key":      {func(r *region) { r.agent.PublicKey = strings.Repeat("1", 64) }, 403, "not registered"},
 		"revoked":          {func(r *region) { r.agent.Revoked = 1 }, 403, "revoked"},
 		"chose its owner":  {func(r *region) { r.agent.SelfRegistered = true }, 403, "not registered"},
-		"no licence":       {func(r *region) { r.holder.Licences = nil }, 402, buy},
-		"another resource": {func(r *region) { r.licence.Resource = "gpu" }, 402, buy},
-		"sold":             {func(r *region) { r.licence.Owner = "other" }, 402, buy},
-		"lapsed":           {func(r *region) { r.licence.Lapses = r.holder.Taxed }, 402, buy},
+		"no license":       {func(r *region) { r.holder.Licenses = nil }, 402, buy},
+		"another resource": {func(r *region) { r.license.Resource = "gpu" }, 402, buy},
+		"sold":             {func(r *region) { r.license.Owner = "other" }, 402, buy},
+		"lapsed":           {func(r *region) { r.license.Lapses = r.holder.Taxed }, 402, buy},
 		"tax not covered":  {func(r *region) { r.holder.Taxed -= 21 * market.EpochMillis }, 402, buy},
 		"tax covered":      {func(r *region) { r.holder.Taxed -= 19 * market.EpochMillis }, 200, "answer"},
 		"region is down":   {func(r *region) { r.fault = errors.New("down") }, 503, "cannot ask its region"},
@@ -172,7 +172,7 @@ func TestAUnitIsOneRequest(t *testing.T) {
 	defer hangUp()
 	call, first := f.send(ctx, question)
 	f.expect(question, 429, "all units")
-	f.region.change(func(r *region) { r.agent.Owner, r.licence.Owner = "buyer", "buyer" })
+	f.region.change(func(r *region) { r.agent.Owner, r.license.Owner = "buyer", "buyer" })
 	f.expect(question, 429, "all units")
 
 	hangUp()
@@ -181,7 +181,7 @@ func TestAUnitIsOneRequest(t *testing.T) {
 	if _, fault := call.Receipt("m", "w"); err == nil || fault != nil {
 		t.Errorf("an interrupted answer ends with %v, and its receipt has the fault %v; want an error and no fault", err, fault)
 	}
-	f.region.change(func(r *region) { r.licence.Quantity = 2 })
+	f.region.change(func(r *region) { r.license.Quantity = 2 })
 	for range 2 {
 		_, next := f.send(t.Context(), question)
 		defer next.Body.Close() //nolint:gocritic // it stays open until the test ends

@@ -42,7 +42,7 @@ type Provider struct {
 	closed    bool
 	strangers allowance
 	known     map[peer.ID]*allowance
-	inUse     map[int64]int64 // units, by the number of their licence
+	inUse     map[int64]int64 // units, by the number of their license
 	freed     chan struct{}   // closed and replaced when a unit becomes free
 }
 
@@ -120,15 +120,15 @@ func write(s network.Stream, message any) error {
 
 // serve answers a request, or returns the reason for refusing it. It reads the body only if the caller has a free unit.
 func (p *Provider) serve(s network.Stream, h hello) *reply {
-	licences, refusal := p.admit(context.Background(), s.Conn().RemotePeer(), h.Agent)
+	licenses, refusal := p.admit(context.Background(), s.Conn().RemotePeer(), h.Agent)
 	if refusal != nil {
 		return refusal
 	}
-	licence, refusal := p.takeUnit(licences)
+	license, refusal := p.takeUnit(licenses)
 	if refusal != nil {
 		return refusal
 	}
-	free := sync.OnceFunc(func() { p.freeUnit(licence) })
+	free := sync.OnceFunc(func() { p.freeUnit(license) })
 	defer free()
 	var request []byte
 	if write(s, reply{Status: http.StatusContinue}) != nil || read(s, requestBytesMax+frameOverhead, &request) != nil || len(request) > requestBytesMax {
@@ -152,7 +152,7 @@ func (p *Provider) serve(s network.Stream, h hello) *reply {
 	free()
 	_ = answer.Body.Close() // stops the model, if the answer is not whole
 	_ = write(s, part{End: true, Broken: err != nil, Receipt: p.sign(r, sent)})
-	p.cfg.Log.Info("answered", "agent", h.Agent, "licence", licence.Number, "bytes", len(sent), "whole", err == nil)
+	p.cfg.Log.Info("answered", "agent", h.Agent, "license", license.Number, "bytes", len(sent), "whole", err == nil)
 	return nil
 }
 

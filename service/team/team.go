@@ -31,7 +31,7 @@ import (
 // Files of a user who joined a team, besides [govern.FileTeam].
 const (
 	fileKey    = "team.key"         // identifies this machine to the region's nodes
-	fileVoters = "team-voters.json" // what the service has learnt about the voters of the region
+	fileVoters = "team-voters.json" // what the service has learned about the voters of the region
 )
 
 const (
@@ -194,7 +194,7 @@ func Ask(ctx context.Context, address string, pin *[32]byte, version string) (*T
 	return &Team{Version: fileVersion, Addresses: []string{address}, Region: joined.Region, Document: joined.Document.Canonical(), Parsed: joined.Document}, nil
 }
 
-// Meet checks that the node at an address is a voter of the team's region, or leads to one. It returns state with what it has learnt.
+// Meet checks that the node at an address is a voter of the team's region, or leads to one. It returns state with what it has learned.
 func (t *Team) Meet(ctx context.Context, address string, state []byte, version string) ([]byte, error) {
 	to, err := p2p.ParseAddress(address)
 	if err != nil {

@@ -35,7 +35,7 @@ type tunnel struct {
 	team *Team
 }
 
-// Link sends HTTP requests to the voters of a region. It has a connection only while it has requests, and for a short time afterwards.
+// Link sends HTTP requests to the voters of a region. It has a connection only while it has requests, and for a short time afterward.
 type Link struct {
 	region  string
 	voters  *discover.Finder

@@ -227,11 +227,11 @@ func TestACutHoldsBytesBack(t *testing.T) {
 		}
 		n.Partition(func(from, _ peer.ID) bool { return from == h[2].ID() })
 		if err := h[0].Connect(t.Context(), peer.AddrInfo{ID: h[2].ID()}); !errors.Is(err, ErrUnreachable) {
-			t.Errorf("dialling across a cut gave %v", err)
+			t.Errorf("dialing across a cut gave %v", err)
 		}
 		n.Partition(nil)
 		if err := h[0].Connect(t.Context(), peer.AddrInfo{ID: h[2].ID()}); err != nil {
-			t.Errorf("dialling after it healed gave %v", err)
+			t.Errorf("dialing after it healed gave %v", err)
 		}
 	})
 }
@@ -294,7 +294,7 @@ func TestWhoIsNotThere(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := h[0].Connect(t.Context(), peer.AddrInfo{ID: id}); !errors.Is(err, ErrNoPeer) {
-			t.Errorf("dialling nobody gave %v", err)
+			t.Errorf("dialing nobody gave %v", err)
 		}
 		if _, err := h[0].NewStream(t.Context(), h[1].ID(), echo); !errors.Is(err, ErrNoProtocol) {
 			t.Errorf("a stream that nobody serves gave %v", err)
@@ -303,7 +303,7 @@ func TestWhoIsNotThere(t *testing.T) {
 		defer cancel()
 		h[1].Close()
 		if err := h[0].Connect(ctx, peer.AddrInfo{ID: h[1].ID()}); !errors.Is(err, ErrNoPeer) {
-			t.Errorf("dialling a host that was closed gave %v", err)
+			t.Errorf("dialing a host that was closed gave %v", err)
 		}
 		if len(h[0].Network().Peers()) != 0 {
 			t.Error("the connection to a closed host is still there")

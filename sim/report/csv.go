@@ -61,7 +61,7 @@ func (r *Report) figures() (list [][]string) {
 	}
 	for _, m := range r.Memo {
 		add("computed", m.Kind, float64(m.Real))
-		add("memoised", m.Kind, float64(m.Memoised))
+		add("memoized", m.Kind, float64(m.Memoized))
 	}
 	add("cost", "virtual_seconds", r.VirtualSeconds)
 	add("cost", "wall_seconds", r.WallSeconds)

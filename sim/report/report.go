@@ -172,7 +172,7 @@ type Proofs struct {
 
 	// Of the committed proofs.
 	Transitions int `json:"transitions"`
-	Licensed    int `json:"licensed"` // transitions that used a licence
+	Licensed    int `json:"licensed"` // transitions that used a license
 	Sessions    int `json:"sessions"` // transitions that ended a session
 	Trades      int `json:"trades"`
 }
@@ -240,7 +240,7 @@ type Protocol struct {
 type Memo struct {
 	Kind     string `json:"kind"`
 	Real     int64  `json:"real"`
-	Memoised int64  `json:"memoised"`
+	Memoized int64  `json:"memoized"`
 }
 
 // Machine describes the machine that ran the simulation.

@@ -41,7 +41,7 @@ func (r *Report) Summary() string {
 	}
 	switch {
 	case len(r.Findings) > 0:
-		before += ", so attestation stalled, as the scenario expects; afterwards "
+		before += ", so attestation stalled, as the scenario expects; afterward "
 	case before != "":
 		before += "; "
 	}

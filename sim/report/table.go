@@ -112,7 +112,7 @@ func (t *table) work(r *Report) {
 	if len(r.Lies) > 0 {
 		t.section("liars", "counted apart, and in no other figure: %s", r.byzantineProofs())
 	}
-	t.section("committed", "%d transitions (%d used a licence, %d ended a session), %d\u00a0trades, %d others, such as openings of sessions",
+	t.section("committed", "%d transitions (%d used a license, %d ended a session), %d\u00a0trades, %d others, such as openings of sessions",
 		p.Transitions, p.Licensed, p.Sessions, p.Trades, p.Committed-p.Transitions-p.Trades)
 	var gates []string
 	for _, name := range slices.Sorted(maps.Keys(r.RefusedByGate)) {
@@ -214,7 +214,7 @@ func (t *table) costs(r *Report) {
 		t.section("shared", "results that one node computed and others reused:")
 	}
 	for _, m := range r.Memo {
-		t.wrap(indent, sprintf("%s: %d computed, %d reused", m.Kind, m.Real, m.Memoised))
+		t.wrap(indent, sprintf("%s: %d computed, %d reused", m.Kind, m.Real, m.Memoized))
 	}
 }
 

@@ -266,7 +266,7 @@ func TestInterruptedBackup(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := backup.Run(ctx, r.config()); !errors.Is(err, context.Canceled) {
-		t.Errorf("a run that was cancelled: %v", err)
+		t.Errorf("a run that was canceled: %v", err)
 	}
 }
 

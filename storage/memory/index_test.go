@@ -183,13 +183,13 @@ func TestTheSameTextComesFirst(t *testing.T) {
 	f.expect(":-)", "2")
 }
 
-func TestNeighbours(t *testing.T) {
+func TestNeighbors(t *testing.T) {
 	at := start.UnixMilli()
 	for name, c := range map[string]struct {
 		second Memory
 		want   []string
 	}{
-		"neighbour":      {Memory{Time: at + runTime.Milliseconds()}, []string{"0", "1", "3"}},
+		"neighbor":       {Memory{Time: at + runTime.Milliseconds()}, []string{"0", "1", "3"}},
 		"later":          {Memory{Time: at + runTime.Milliseconds() + 1}, []string{"0", "3", "1"}},
 		"another author": {Memory{Time: at, Author: "-"}, []string{"0", "3", "1"}},
 		"another scope":  {Memory{Time: at, Key: "b"}, []string{"0", "3", "1"}},

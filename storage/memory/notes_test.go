@@ -9,7 +9,7 @@ import (
 )
 
 // recallOfNotes returns the percentage of the questions in testdata/notes.txt whose note is among the first k results.
-// One agent writes the notes five minutes apart, so that unrelated notes are neighbours.
+// One agent writes the notes five minutes apart, so that unrelated notes are neighbors.
 func recallOfNotes(f *fixture, k int) float64 {
 	b, err := os.ReadFile("testdata/notes.txt")
 	f.must(err)

@@ -24,9 +24,9 @@ const (
 	candidates   = 100              // the best memories of each ranking, which set its scale
 	lengthWeight = 0.3              // how much less a word counts in a long text
 	vectorWeight = 0.3              // words have the rest
-	nearWeight   = 0.6              // share of the best score within two neighbours
-	runWeight    = 0.3              // share of the best score among all neighbours
-	runPlaces    = 20               // neighbours are at most this many places apart,
+	nearWeight   = 0.6              // share of the best score within two neighbors
+	runWeight    = 0.3              // share of the best score among all neighbors
+	runPlaces    = 20               // neighbors are at most this many places apart,
 	runTime      = 30 * time.Minute // and this much time
 )
 
@@ -127,7 +127,7 @@ func (x *Index) rank(ctx context.Context, v view, terms []string, vector []byte)
 	}
 	if vector == nil {
 		v.scale(own, 1)
-		return v.withNeighbours(own), nil
+		return v.withNeighbors(own), nil
 	}
 	similar, err := x.byVector(ctx, v, vector)
 	v.scale(own, 1-vectorWeight)
@@ -135,7 +135,7 @@ func (x *Index) rank(ctx context.Context, v view, terms []string, vector []byte)
 	for i := range own {
 		own[i] += similar[i]
 	}
-	return v.withNeighbours(own), err
+	return v.withNeighbors(own), err
 }
 
 // byWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics from all scopes.
@@ -168,9 +168,9 @@ func (x *Index) byWords(ctx context.Context, v view, terms []string) ([]float64,
 	return scores, nil
 }
 
-// withNeighbours raises the matches that the same author wrote into the same scope shortly before or after a good match.
+// withNeighbors raises the matches that the same author wrote into the same scope shortly before or after a good match.
 // A memory that does not match by itself gets nothing, because separate notes often have nothing in common.
-func (v view) withNeighbours(own []float64) []float64 {
+func (v view) withNeighbors(own []float64) []float64 {
 	near, run := map[int]float64{}, map[int]float64{}
 	for _, i := range v.best(own, candidates) {
 		a := v.rows[i]

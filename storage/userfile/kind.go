@@ -7,7 +7,7 @@ import (
 	"regexp"
 )
 
-// Kinds of files that [Misread] recognises.
+// Kinds of files that [Misread] recognizes.
 const (
 	Bundle       = "bundle"
 	Constitution = "constitution"

@@ -23,7 +23,7 @@ type report struct {
 	Go         string      `json:"go"`
 	Versions   []string    `json:"versions"`        // of the other systems
 	Workloads  []string    `json:"workloads"`       // what is counted, by system
-	Promises   []string    `json:"promises"`        // what an acknowledgement means, by system
+	Promises   []string    `json:"promises"`        // what an acknowledgment means, by system
 	Flags      string      `json:"flags,omitempty"` // of every voter
 	IdleBytes  int64       `json:"idle_voter_bytes"`
 	Loads      []*compared `json:"loads"`
@@ -210,7 +210,7 @@ func (r *report) table(w io.Writer) error {
 		}
 		fmt.Fprintf(w, "aim: %s: at least %.2f, measured %.2f: %s\n", a.Name, a.Least, a.Measured, verdict)
 	}
-	_, err := fmt.Fprintf(w, "\nWhat is counted:\n- %s\n\nWhat an acknowledgement means:\n- %s\n", strings.Join(r.Workloads, "\n- "), strings.Join(r.Promises, "\n- "))
+	_, err := fmt.Fprintf(w, "\nWhat is counted:\n- %s\n\nWhat an acknowledgment means:\n- %s\n", strings.Join(r.Workloads, "\n- "), strings.Join(r.Promises, "\n- "))
 	return err
 }
 

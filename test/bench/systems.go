@@ -26,7 +26,7 @@ type entrant struct {
 	start    func(ctx context.Context, dir string) (system, error)
 	busyOnly bool   // take part only in loads that are [load.busy]
 	workload string // what is counted, and what its clients do while the time is measured
-	promise  string // meaning of an acknowledgement; empty for the bound
+	promise  string // meaning of an acknowledgment; empty for the bound
 }
 
 // entrants returns the systems that the command line selects.
@@ -60,7 +60,7 @@ func (b *bench) entrants() []*entrant {
 				"just before they send it, so rates and latencies include signing it and decoding its receipt. Sessions are opened before the clock starts. " +
 				"In the loads \"in batches\", a request is a chain of steps of one session; in the others it has one step of each session.",
 			promise: "two of three voters have synced the proof to disk, its signature is valid, and the constitution allows it. Voters of a region trust each other. " +
-				"In a federation other regions check the ledger afterwards."})
+				"In a federation other regions check the ledger afterward."})
 	if b.options.bound && isPlain {
 		all = append(all, &entrant{name: "bound",
 			workload: "proofs like those of bizra, signed before the clock starts. The server only decodes them and verifies the signatures.",

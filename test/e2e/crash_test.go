@@ -52,11 +52,11 @@ func TestLeaderIsKilledUnderLoad(t *testing.T) {
 	mustAck(t, &probe, workload.OpenStep(r.Name, "probe"))
 	first, ok := record.FirstSentAfter(killed)
 	if !ok {
-		t.Fatal("no acknowledgement of what was sent after the kill")
+		t.Fatal("no acknowledgment of what was sent after the kill")
 	}
 	back := first.At.Sub(killed)
 	recovered(t, "A region whose leader is killed takes proofs again", back)
-	t.Logf("%s was killed after %d acknowledgements with %d under way; the next one came after %v", leader.Name, before, underWay, back)
+	t.Logf("%s was killed after %d acknowledgments with %d under way; the next one came after %v", leader.Name, before, underWay, back)
 	if check.TooSlow(back, serviceBackMax) {
 		t.Errorf("service was back after %v, at most %v is promised", back, serviceBackMax)
 	}
@@ -193,7 +193,7 @@ func TestLeaderThatHangs(t *testing.T) {
 		t.Fatal(err)
 	}
 	back := time.Since(began)
-	t.Logf("%s hung; the next acknowledgement came after %v", old.Name, back)
+	t.Logf("%s hung; the next acknowledgment came after %v", old.Name, back)
 	if check.TooSlow(back, serviceBackMax) {
 		t.Errorf("service was back after %v, at most %v is promised", back, serviceBackMax)
 	}

@@ -78,7 +78,7 @@ func testDev(t *testing.T, shape string, commandsMin, nodes int) {
 	first := session("--http 127.0.0.1:0", func() { prints(`bizra dev --dir ~/"my dev"`, "already runs") })
 	second := session("--traffic", func() {
 		prints("bizra log", "example-trainer")
-		prints("bizra market licences", "globex")
+		prints("bizra market licenses", "globex")
 	})
 	if len(first) != nodes || !slices.Equal(first, second) {
 		t.Errorf("the nodes listened at\n%s\nand after the restart at\n%s", strings.Join(first, "\n"), strings.Join(second, "\n"))

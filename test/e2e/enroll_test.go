@@ -116,7 +116,7 @@ func TestJoinWithAToken(t *testing.T) {
 		}
 	}
 	keyFile, key := r.Key("stranger")
-	stranger := dialled(t, key, r.Voters[0])
+	stranger := dialed(t, key, r.Voters[0])
 	if err := p2p.Call(t.Context(), stranger, stranger.Network().Peers()[0], p2p.ProtocolEntries, new(0), new(0)); !errors.Is(err, p2p.ErrCallRefused) {
 		t.Errorf("with open registration, a stranger asks for entries: %v", err)
 	}

@@ -103,7 +103,7 @@ func (b *bench) badProofs(t *testing.T) []badProof {
 	schema := func(name string, body []byte) badProof {
 		return badProof{name, body, http.StatusBadRequest, pci.RejectSchema, false}
 	}
-	spoilt := func(name string, status int, code pci.Code, entry bool, spoil func(*pci.Draft)) badProof {
+	spoiled := func(name string, status int, code pci.Code, entry bool, spoil func(*pci.Draft)) badProof {
 		return badProof{name, b.signed(t, spoil), status, code, entry}
 	}
 	with := func(name string, v any) func(*pci.Draft) {
@@ -137,29 +137,29 @@ func (b *bench) badProofs(t *testing.T) []badProof {
 		{"a signature that is no hexadecimal text", replaced(`"value":"`, `"value":"zz`), 400, pci.RejectSignature, false},
 		{"a signature by another key", bytes.Replace(other.Canonical(), []byte(hexOf(other.Sender.PublicKey)), []byte(hexOf(env.Sender.PublicKey)), 1), 400, pci.RejectSignature, false},
 		{"a changed word", replaced(`"to":"active"`, `"to":"terminated"`), 400, pci.RejectSignature, false},
-		spoilt("an unknown agent", 403, pci.RejectRoleViolation, false, func(d *pci.Draft) { d.AgentID = "nobody" }),
+		spoiled("an unknown agent", 403, pci.RejectRoleViolation, false, func(d *pci.Draft) { d.AgentID = "nobody" }),
 		{"an agent under another's key", other.Canonical(), 403, pci.RejectRoleViolation, false},
-		spoilt("an unknown action", 400, pci.RejectSchema, false, func(d *pci.Draft) { d.Action = "session.delete" }),
-		spoilt("data of no use", 400, pci.RejectSchema, false, func(d *pci.Draft) { d.Data = mustValue(t, map[string]any{"session": 7}) }),
-		spoilt("a stale timestamp", 400, pci.RejectTimestampStale, false, func(d *pci.Draft) { d.Timestamp = time.Now().Add(-10 * time.Minute) }),
-		spoilt("a timestamp to come", 400, pci.RejectTimestampFuture, false, func(d *pci.Draft) { d.Timestamp = time.Now().Add(10 * time.Minute) }),
-		spoilt("a spent nonce", 409, pci.RejectNonceReplay, false, func(d *pci.Draft) { d.Nonce = b.nonce(t) }),
-		spoilt("a low ihsan score", 422, pci.RejectIhsanBelowMin, true, func(d *pci.Draft) { d.IhsanScore = 0.5 }),
-		spoilt("a low snr score", 422, pci.RejectSNRBelowMin, true, func(d *pci.Draft) { d.SNRScore = 0.1 }),
-		spoilt("another policy", 422, pci.RejectPolicyMismatch, true, func(d *pci.Draft) { d.PolicyHash = strings.Repeat("0", 64) }),
-		spoilt("an operator's action", 403, pci.RejectRoleViolation, true, func(d *pci.Draft) {
+		spoiled("an unknown action", 400, pci.RejectSchema, false, func(d *pci.Draft) { d.Action = "session.delete" }),
+		spoiled("data of no use", 400, pci.RejectSchema, false, func(d *pci.Draft) { d.Data = mustValue(t, map[string]any{"session": 7}) }),
+		spoiled("a stale timestamp", 400, pci.RejectTimestampStale, false, func(d *pci.Draft) { d.Timestamp = time.Now().Add(-10 * time.Minute) }),
+		spoiled("a timestamp to come", 400, pci.RejectTimestampFuture, false, func(d *pci.Draft) { d.Timestamp = time.Now().Add(10 * time.Minute) }),
+		spoiled("a spent nonce", 409, pci.RejectNonceReplay, false, func(d *pci.Draft) { d.Nonce = b.nonce(t) }),
+		spoiled("a low ihsan score", 422, pci.RejectIhsanBelowMin, true, func(d *pci.Draft) { d.IhsanScore = 0.5 }),
+		spoiled("a low snr score", 422, pci.RejectSNRBelowMin, true, func(d *pci.Draft) { d.SNRScore = 0.1 }),
+		spoiled("another policy", 422, pci.RejectPolicyMismatch, true, func(d *pci.Draft) { d.PolicyHash = strings.Repeat("0", 64) }),
+		spoiled("an operator's action", 403, pci.RejectRoleViolation, true, func(d *pci.Draft) {
 			d.Action, d.StateHash = "agent.revoke", ""
 			d.Data = mustValue(t, map[string]any{"region": b.r.Name, "agent_id": "agent"})
 		}),
-		spoilt("a head that is no tip", 409, pci.RejectStateMismatch, false, func(d *pci.Draft) { d.StateHash = strings.Repeat("a", 64) }),
-		spoilt("a step that cannot be", 422, pci.RejectInvariantFailed, true, func(d *pci.Draft) { d.Data = mustValue(t, workload.TransitionStep("s", "committed", "", "").Data) }),
-		spoilt("a step that says nothing of itself", 422, pci.RejectFateViolation, true, func(d *pci.Draft) { d.Data = mustValue(t, map[string]any{"session": "s", "to": "active"}) }),
-		spoilt("a step that a rule denies", 422, pci.RejectFateViolation, true, func(d *pci.Draft) {
+		spoiled("a head that is no tip", 409, pci.RejectStateMismatch, false, func(d *pci.Draft) { d.StateHash = strings.Repeat("a", 64) }),
+		spoiled("a step that cannot be", 422, pci.RejectInvariantFailed, true, func(d *pci.Draft) { d.Data = mustValue(t, workload.TransitionStep("s", "committed", "", "").Data) }),
+		spoiled("a step that says nothing of itself", 422, pci.RejectFateViolation, true, func(d *pci.Draft) { d.Data = mustValue(t, map[string]any{"session": "s", "to": "active"}) }),
+		spoiled("a step that a rule denies", 422, pci.RejectFateViolation, true, func(d *pci.Draft) {
 			data := workload.TransitionStep("s", "computing", "", "").Data
 			data["effects"] = []any{map[string]any{"does": "delete", "what": "files", "where": "home", "whole": true}}
 			d.Data = mustValue(t, data)
 		}),
-		spoilt("a use without a budget", 422, pci.RejectBudgetExceeded, true, with("use", map[string]any{"tokens": 1})),
+		spoiled("a use without a budget", 422, pci.RejectBudgetExceeded, true, with("use", map[string]any{"tokens": 1})),
 	}
 }
 
@@ -209,7 +209,7 @@ func TestBadInput(t *testing.T) {
 	t.Run("lines", func(t *testing.T) { linesAreRefused(t, b) })
 	t.Run("requests", func(t *testing.T) { requestsAreRefused(t, b) })
 	t.Run("bytes", func(t *testing.T) { bytesAreRefused(t, b) })
-	t.Run("afterwards", func(t *testing.T) {
+	t.Run("afterward", func(t *testing.T) {
 		// The session and the nodes still work, so the bad requests had no effect.
 		for _, v := range b.r.Voters {
 			select {

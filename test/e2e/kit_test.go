@@ -225,7 +225,7 @@ func load(t *testing.T, name string, chainMax int, agents ...*workload.Agent) (s
 // reach waits until the given number of proofs is acknowledged.
 func reach(t *testing.T, record *workload.Record, count int) {
 	t.Helper()
-	Await(t, fmt.Sprintf("wait for %d acknowledgements", count), func(context.Context) error {
+	Await(t, fmt.Sprintf("wait for %d acknowledgments", count), func(context.Context) error {
 		if got := record.Len(); got < count {
 			return fmt.Errorf("%d so far", got)
 		}

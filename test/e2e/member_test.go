@@ -74,7 +74,7 @@ func linearizable(t *testing.T, m *Node, w *workload.Walk, acked workload.Acked)
 		t.Fatal(err)
 	}
 	if len(s.Tips) != 1 || s.Tips[0].Head != acked.Receipt.Head || s.Nodes != w.Nodes() {
-		t.Errorf("a linearizable read after the acknowledgement of %s gives %+v", acked.Receipt.Head, s)
+		t.Errorf("a linearizable read after the acknowledgment of %s gives %+v", acked.Receipt.Head, s)
 	}
 }
 

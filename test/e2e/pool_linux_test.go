@@ -113,7 +113,7 @@ func TestPoolOfPeers(t *testing.T) {
 
 	expect(ask("hello"), http.StatusForbidden, "`bizra join`")
 	registerLaptop(t, r, voter, consumer.must("join"))
-	refusal, _ := expect(ask("hello"), http.StatusPaymentRequired, "no licence")
+	refusal, _ := expect(ask("hello"), http.StatusPaymentRequired, "no license")
 	command := func(name string) []string {
 		return strings.Fields(strings.Replace(regexp.MustCompile("market "+name+"[^`]*").FindString(refusal), "FILE", r.Operator, 1))
 	}

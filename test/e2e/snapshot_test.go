@@ -19,7 +19,7 @@ const (
 	trailingEntries = 4
 )
 
-// moment is a point during the installation of a received snapshot. It can be recognised by the files in the home.
+// moment is a point during the installation of a received snapshot. It can be recognized by the files in the home.
 type moment struct {
 	name string
 	seen func(home string) bool

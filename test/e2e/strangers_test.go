@@ -34,12 +34,12 @@ func TestStrangersAreRefused(t *testing.T) {
 	termBefore := termOf(t, target)
 
 	t.Run("unknown key", func(t *testing.T) {
-		h := dialled(t, newKey(t), target)
+		h := dialed(t, newKey(t), target)
 		refusesAllButJoin(t, h, target)
 	})
 	t.Run("a voter of another federation of the same name", func(t *testing.T) { wrongFederation(t, r, target) })
 	t.Run("wrong protocol", func(t *testing.T) {
-		h := dialled(t, newKey(t), target)
+		h := dialed(t, newKey(t), target)
 		for _, id := range []protocol.ID{"/bizra/raft/2.0.0", "/bizra/submit/0.9.0", "/bizra/backdoor/1.0.0", "/ipfs/kad/1.0.0"} {
 			_, err := h.NewStream(t.Context(), peerOf(t, target), id)
 			if err == nil || !strings.Contains(err.Error(), "protocols not supported") {
@@ -92,8 +92,8 @@ func peerOf(t *testing.T, n *Node) peer.ID {
 	return a.ID
 }
 
-// dialled returns a libp2p host that is connected to a node.
-func dialled(t *testing.T, key *pci.PrivateKey, n *Node) host.Host {
+// dialed returns a libp2p host that is connected to a node.
+func dialed(t *testing.T, key *pci.PrivateKey, n *Node) host.Host {
 	t.Helper()
 	h, err := p2p.NewHost(p2p.Config{Key: key})
 	if err != nil {
@@ -156,7 +156,7 @@ func gated(err error) bool {
 
 func wrongFederation(t *testing.T, r *Region, target *Node) {
 	other := New(t, Options{Name: r.Name})
-	h := dialled(t, homeKey(t, other.Voters[0].Home), target)
+	h := dialed(t, homeKey(t, other.Voters[0].Home), target)
 	refusesAllButJoin(t, h, target)
 
 	// An invitation by the other federation's operator has no effect here.
@@ -176,7 +176,7 @@ func wrongFederation(t *testing.T, r *Region, target *Node) {
 	lost := other.Voters[1]
 	lost.Start("--join", target.Ready.Address)
 	Await(t, "wait until it says why it is alone", func(ctx context.Context) error {
-		if !strings.Contains(lost.Log(), "does not recognise this node") {
+		if !strings.Contains(lost.Log(), "does not recognize this node") {
 			return errors.New("its log does not say so")
 		}
 		s, err := lost.Status(ctx)
@@ -218,7 +218,7 @@ func memberSendsRaft(t *testing.T, r *Region, target *Node) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := dialled(t, newKey(t), target)
+	h := dialed(t, newKey(t), target)
 	joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{
 		Addresses: []string{target.Ready.Address}, Region: r.Name,
 		Invitation: invitation(t, r.Name, h, operator),
@@ -248,7 +248,7 @@ func voterUnderAnothersName(t *testing.T, r *Region, target *Node) {
 		stolen = r.Voters[2]
 	}
 	stolen.Stop()
-	h := dialled(t, homeKey(t, stolen.Home), target)
+	h := dialed(t, homeKey(t, stolen.Home), target)
 	err := requestVote(t, h, target, peerOf(t, leader).String())
 	if err == nil || !strings.Contains(err.Error(), "refused: this node does not accept this Raft RPC from you") {
 		t.Errorf("a request for a vote under another's name: %v", err)

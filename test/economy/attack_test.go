@@ -62,7 +62,7 @@ func hoard(w *world, o *owner) error {
 		if err != nil {
 			return err
 		}
-		if len(h.Licences) >= market.LicencesMax {
+		if len(h.Licenses) >= market.LicensesMax {
 			break
 		}
 		got, err := w.acquire(o, free, market.QuantityMax)
@@ -70,19 +70,19 @@ func hoard(w *world, o *owner) error {
 			return err
 		}
 	}
-	_, licences, _, err := w.held(o)
+	_, licenses, _, err := w.held(o)
 	if err != nil {
 		return err
 	}
-	for i := range licences {
-		if err := w.declareMost(o, &licences[i]); err != nil {
+	for i := range licenses {
+		if err := w.declareMost(o, &licenses[i]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// acquire issues a licence for free units, or buys the one with the cheapest unit.
+// acquire issues a license for free units, or buys the one with the cheapest unit.
 func (w *world) acquire(o *owner, free, most int64) (bool, error) {
 	left := w.market.Rules().Capacity[resource] - w.market.Head().Issued[resource]
 	if take := min(left, free/unitPrice, most); take > 0 {
@@ -107,7 +107,7 @@ func (w *world) acquire(o *owner, free, most int64) (bool, error) {
 		return false, nil
 	}
 	for _, price := range w.prices(o, best.price) {
-		did, err := w.step(o, market.Buy{Licence: best.number, Limit: best.price, Price: price})
+		did, err := w.step(o, market.Buy{License: best.number, Limit: best.price, Price: price})
 		if did || err != nil {
 			return did, err
 		}
@@ -115,7 +115,7 @@ func (w *world) acquire(o *owner, free, most int64) (bool, error) {
 	return false, nil
 }
 
-// prices returns the prices to try for one more licence: its worth, what brings the owner to the mean, and the minimum.
+// prices returns the prices to try for one more license: its worth, what brings the owner to the mean, and the minimum.
 func (w *world) prices(o *owner, worth int64) []int64 {
 	h, err := w.holder(o)
 	if err != nil {
@@ -125,8 +125,8 @@ func (w *world) prices(o *owner, worth int64) []int64 {
 	return []int64{bounded(worth), bounded(sure - h.Value), bounded(least + least/20 - h.Value)}
 }
 
-// declareMost raises the price of a licence as far as the market and the owner's money allow.
-func (w *world) declareMost(o *owner, l *market.Licence) error {
+// declareMost raises the price of a license as far as the market and the owner's money allow.
+func (w *world) declareMost(o *owner, l *market.License) error {
 	h, free, err := w.spendable(o)
 	if err != nil {
 		return err
@@ -137,7 +137,7 @@ func (w *world) declareMost(o *owner, l *market.Licence) error {
 		if middle <= low {
 			break
 		}
-		did, err := w.step(o, market.Reassess{Licence: l.Number, Price: middle})
+		did, err := w.step(o, market.Reassess{License: l.Number, Price: middle})
 		if err != nil {
 			return err
 		}
@@ -150,29 +150,29 @@ func (w *world) declareMost(o *owner, l *market.Licence) error {
 	if low > l.Price || w.now-l.DeclaredMillis < renewMillis {
 		return nil
 	}
-	_, err = w.step(o, market.Reassess{Licence: l.Number, Price: l.Price})
+	_, err = w.step(o, market.Reassess{License: l.Number, Price: l.Price})
 	return err
 }
 
-// split holds one licence with the lowest allowed price under each name.
+// split holds one license with the lowest allowed price under each name.
 func split(w *world, o *owner) error {
-	h, licences, _, err := w.held(o)
+	h, licenses, _, err := w.held(o)
 	if err != nil {
 		return err
 	}
 	least, _ := w.market.Admission()
-	if len(licences) == 0 {
+	if len(licenses) == 0 {
 		_, err := w.acquire(o, h.Balance/2, splitUnits)
 		return err
 	}
-	l := &licences[0]
+	l := &licenses[0]
 	if price := bounded(least + least/20); l.Price != price {
-		_, err = w.step(o, market.Reassess{Licence: l.Number, Price: price})
+		_, err = w.step(o, market.Reassess{License: l.Number, Price: price})
 	}
 	return err
 }
 
-// collude buys licences under each name until its declared value reaches the mean.
+// collude buys licenses under each name until its declared value reaches the mean.
 func collude(w *world, o *owner) error {
 	for range triesPerHour {
 		h, free, err := w.spendable(o)
@@ -180,7 +180,7 @@ func collude(w *world, o *owner) error {
 			return err
 		}
 		_, sure := w.market.Admission()
-		if len(h.Licences) >= market.LicencesMax || h.Value >= sure && len(h.Licences) > 0 {
+		if len(h.Licenses) >= market.LicensesMax || h.Value >= sure && len(h.Licenses) > 0 {
 			break
 		}
 		got, err := w.acquire(o, free, max(1, w.report.Capacity/int64(len(w.attackers))))
@@ -188,13 +188,13 @@ func collude(w *world, o *owner) error {
 			return err
 		}
 	}
-	_, licences, _, err := w.held(o)
+	_, licenses, _, err := w.held(o)
 	if err != nil {
 		return err
 	}
-	for i := range licences {
-		if l := &licences[i]; w.now-l.DeclaredMillis >= renewMillis {
-			if _, err := w.step(o, market.Reassess{Licence: l.Number, Price: l.Price}); err != nil {
+	for i := range licenses {
+		if l := &licenses[i]; w.now-l.DeclaredMillis >= renewMillis {
+			if _, err := w.step(o, market.Reassess{License: l.Number, Price: l.Price}); err != nil {
 				return err
 			}
 		}
@@ -207,16 +207,16 @@ func dodge(w *world, o *owner) error {
 	if err := honest(w, o); err != nil {
 		return err
 	}
-	h, licences, _, err := w.held(o)
+	h, licenses, _, err := w.held(o)
 	if err != nil {
 		return err
 	}
 	least, _ := w.market.Admission()
-	for i := range licences {
-		l := &licences[i]
+	for i := range licenses {
+		l := &licenses[i]
 		others := h.Value - l.Price
 		if price := bounded(least + least/20 - others); price < l.Price {
-			did, err := w.step(o, market.Reassess{Licence: l.Number, Price: price})
+			did, err := w.step(o, market.Reassess{License: l.Number, Price: price})
 			if err != nil {
 				return err
 			}
@@ -233,11 +233,11 @@ func (w *world) dodges(seller *owner, of offer) bool {
 	if w.cfg.Attack != Dodge || !seller.attacks {
 		return false
 	}
-	did, err := w.step(seller, market.Reassess{Licence: of.number, Price: bounded(2 * of.price)})
+	did, err := w.step(seller, market.Reassess{License: of.number, Price: bounded(2 * of.price)})
 	if err != nil || !did {
 		return false
 	}
-	if _, err := w.step(seller, market.Reassess{Licence: of.number, Price: of.price}); err != nil {
+	if _, err := w.step(seller, market.Reassess{License: of.number, Price: of.price}); err != nil {
 		return false
 	}
 	w.counts.dodged++
@@ -259,15 +259,15 @@ func (w *world) afterEpoch() error {
 	return w.changePrices(func(price int64) int64 { return bounded(price / raised) })
 }
 
-// changePrices changes the prices of all attackers' licences.
+// changePrices changes the prices of all attackers' licenses.
 func (w *world) changePrices(to func(int64) int64) error {
 	for _, o := range w.attackers {
-		_, licences, _, err := w.held(o)
+		_, licenses, _, err := w.held(o)
 		if err != nil {
 			return err
 		}
-		for i := range licences {
-			if _, err := w.step(o, market.Reassess{Licence: licences[i].Number, Price: to(licences[i].Price)}); err != nil {
+		for i := range licenses {
+			if _, err := w.step(o, market.Reassess{License: licenses[i].Number, Price: to(licenses[i].Price)}); err != nil {
 				return err
 			}
 		}

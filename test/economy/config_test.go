@@ -9,8 +9,8 @@ type Attack string
 const (
 	Calm    Attack = "none"    // nobody attacks
 	Hoard   Attack = "hoard"   // one owner buys whatever it can and declares the highest prices that are allowed
-	Split   Attack = "split"   // one owner uses many names, each with a minimal licence, to get the payout many times
-	Time    Attack = "time"    // three in five holders raise their prices just before each epoch and lower them afterwards
+	Split   Attack = "split"   // one owner uses many names, each with a minimal license, to get the payout many times
+	Time    Attack = "time"    // three in five holders raise their prices just before each epoch and lower them afterward
 	Dodge   Attack = "dodge"   // holders declare low prices, and raise them when they notice a buyer
 	Collude Attack = "collude" // a hoarder splits its money among many names, so that none exceeds the mean
 )
@@ -29,7 +29,7 @@ type Config struct {
 	Scarcity float64
 	// Surge multiplies the demand for six hours in the middle of the run. Default: 3.
 	Surge float64
-	// KeepLots makes honest owners keep licences that are much too large for them. Otherwise they release them and buy smaller ones.
+	// KeepLots makes honest owners keep licenses that are much too large for them. Otherwise they release them and buy smaller ones.
 	KeepLots bool
 }
 

@@ -90,7 +90,7 @@ type price struct {
 func (w *world) totals() (*totals, error) {
 	s := &totals{}
 	for _, o := range w.owners {
-		h, licences, units, err := w.held(o)
+		h, licenses, units, err := w.held(o)
 		if err != nil {
 			return nil, err
 		}
@@ -98,8 +98,8 @@ func (w *world) totals() (*totals, error) {
 		s.units += units
 		s.declared += h.Value
 		o.unitHours += units
-		for i := range licences {
-			s.perUnit = append(s.perUnit, price{float64(licences[i].Price) / float64(licences[i].Quantity), licences[i].Quantity})
+		for i := range licenses {
+			s.perUnit = append(s.perUnit, price{float64(licenses[i].Price) / float64(licenses[i].Quantity), licenses[i].Quantity})
 		}
 		if o.attacks {
 			s.attackersUnits += units

@@ -21,7 +21,7 @@ const (
 	unitsOfOffer  = 8   // the most that an owner gets at a time
 	offersSeen    = 200 // cheapest offers that an owner looks at
 	offersTried   = 64
-	tooLarge      = 4 // a licence of this many times the wanted units is too large
+	tooLarge      = 4 // a license of this many times the wanted units is too large
 	exchangeTries = 8
 )
 
@@ -60,18 +60,18 @@ func (o *owner) asks(units int64) int64 {
 
 func bounded(price int64) int64 { return min(max(price, market.Credit), market.ValueMax) }
 
-// honest is the strategy of an honest owner. It offers units that it does not need at a low price, renews its licences, and gets
+// honest is the strategy of an honest owner. It offers units that it does not need at a low price, renews its licenses, and gets
 // missing units from the market or the cheapest seller if they are worth the price.
 func honest(w *world, o *owner) error {
-	h, licences, units, err := w.held(o)
+	h, licenses, units, err := w.held(o)
 	if err != nil {
 		return err
 	}
 	spare := units - o.wants
-	for i := range licences {
-		l := &licences[i]
-		if !w.cfg.KeepLots && l.Quantity > unitsOfOffer && l.Quantity > tooLarge*o.wants { // a licence cannot be split, but part of its units can be licensed again
-			if _, err := w.step(o, market.Release{Licence: l.Number}); err != nil {
+	for i := range licenses {
+		l := &licenses[i]
+		if !w.cfg.KeepLots && l.Quantity > unitsOfOffer && l.Quantity > tooLarge*o.wants { // a license cannot be split, but part of its units can be licensed again
+			if _, err := w.step(o, market.Release{License: l.Number}); err != nil {
 				return err
 			}
 			h.Value -= l.Price
@@ -87,7 +87,7 @@ func honest(w *world, o *owner) error {
 		if price == l.Price && w.now-l.DeclaredMillis < renewMillis {
 			continue
 		}
-		if err := w.declare(o, price, h.Value-l.Price, func(price int64) market.Action { return market.Reassess{Licence: l.Number, Price: price} }); err != nil {
+		if err := w.declare(o, price, h.Value-l.Price, func(price int64) market.Action { return market.Reassess{License: l.Number, Price: price} }); err != nil {
 			return err
 		}
 	}
@@ -113,7 +113,7 @@ func (w *world) spendable(o *owner) (h market.Holder, micro int64, err error) {
 // obtain gets an owner up to some units, if they are worth the price. It returns how many.
 func (w *world) obtain(o *owner, units int64) (int64, error) {
 	h, free, err := w.spendable(o)
-	if err != nil || len(h.Licences) >= market.LicencesMax {
+	if err != nil || len(h.Licenses) >= market.LicensesMax {
 		return 0, err
 	}
 	units = min(units, unitsOfOffer)
@@ -128,13 +128,13 @@ func (w *world) obtain(o *owner, units int64) (int64, error) {
 			continue
 		}
 		return at.quantity, w.declare(o, o.asks(min(at.quantity, units)), h.Value, func(price int64) market.Action {
-			return market.Buy{Licence: at.number, Limit: at.price, Price: price}
+			return market.Buy{License: at.number, Limit: at.price, Price: price}
 		})
 	}
 	return 0, nil
 }
 
-// cheapest returns the offers that an owner would accept, cheapest first. The price of a licence is divided by the units that the
+// cheapest returns the offers that an owner would accept, cheapest first. The price of a license is divided by the units that the
 // owner would use.
 func (w *world) cheapest(o *owner, units, free int64) []offer {
 	type use struct {
@@ -170,7 +170,7 @@ func (w *world) named(name string) *owner {
 	return w.attackers[i]
 }
 
-// declare takes a step that declares a price, in addition to the value of the owner's other licences. If the market refuses the price as
+// declare takes a step that declares a price, in addition to the value of the owner's other licenses. If the market refuses the price as
 // too high or too low, the owner tries the nearest allowed one.
 func (w *world) declare(o *owner, price, others int64, step func(price int64) market.Action) error {
 	did, err := w.step(o, step(price))

@@ -50,7 +50,7 @@ type offer struct {
 	owner    string
 }
 
-// offers holds all licences, cheapest unit first.
+// offers holds all licenses, cheapest unit first.
 type offers struct {
 	tree *btree.BTreeG[offer]
 	by   map[int64]offer // by number
@@ -69,7 +69,7 @@ func (o *offers) drop(number int64) {
 	}
 }
 
-func (o *offers) put(l *market.Licence) {
+func (o *offers) put(l *market.License) {
 	o.drop(l.Number)
 	is := offer{float64(l.Price) / float64(l.Quantity), l.Number, l.Price, l.Quantity, l.Owner}
 	o.tree.Set(is)
@@ -130,7 +130,7 @@ func (w *world) step(o *owner, a market.Action) (did bool, err error) {
 	}
 	switch a := a.(type) {
 	case market.Issue, market.Buy, market.Reassess:
-		l, _, err := w.market.Licence(out.Licence)
+		l, _, err := w.market.License(out.License)
 		if err != nil {
 			return false, fmt.Errorf("economy: %w", err)
 		}
@@ -139,7 +139,7 @@ func (w *world) step(o *owner, a market.Action) (did bool, err error) {
 			w.counts.sales++
 		}
 	case market.Release:
-		w.offers.drop(a.Licence)
+		w.offers.drop(a.License)
 	}
 	return true, nil
 }
@@ -149,20 +149,20 @@ func (w *world) holder(o *owner) (market.Holder, error) {
 	return h, err
 }
 
-// held returns an owner's licences and their units.
-func (w *world) held(o *owner) (h market.Holder, licences []market.Licence, units int64, err error) {
+// held returns an owner's licenses and their units.
+func (w *world) held(o *owner) (h market.Holder, licenses []market.License, units int64, err error) {
 	if h, err = w.holder(o); err != nil {
 		return h, nil, 0, err
 	}
-	for _, number := range h.Licences {
-		l, found, err := w.market.Licence(number)
+	for _, number := range h.Licenses {
+		l, found, err := w.market.License(number)
 		if err != nil || !found {
-			return h, nil, 0, errors.Join(fmt.Errorf("economy: licence %d is not there", number), err)
+			return h, nil, 0, errors.Join(fmt.Errorf("economy: license %d is not there", number), err)
 		}
-		licences = append(licences, l)
+		licenses = append(licenses, l)
 		units += l.Quantity
 	}
-	return h, licences, units, nil
+	return h, licenses, units, nil
 }
 
 // load returns the factor of the demand in an hour: a daily curve, and the surge in the middle of the run.
@@ -222,16 +222,16 @@ func (w *world) playHour() error {
 	return w.afterEpoch()
 }
 
-// listOffers lists all licences again, since an epoch may change any price.
+// listOffers lists all licenses again, since an epoch may change any price.
 func (w *world) listOffers() error {
 	w.offers = newOffers()
 	for _, o := range w.owners {
-		_, licences, _, err := w.held(o)
+		_, licenses, _, err := w.held(o)
 		if err != nil {
 			return err
 		}
-		for i := range licences {
-			w.offers.put(&licences[i])
+		for i := range licenses {
+			w.offers.put(&licenses[i])
 		}
 	}
 	return nil

@@ -52,7 +52,7 @@ def test_questions(lake: str, spark: Spark) -> None:
     for question in re.findall(r"^### (.*\?)$", GUIDE, re.MULTILINE):
         answers.append(duckdb.guide(question))
         assert other.guide(question) == answers[-1], question
-    production, spent, stopped, afterwards, scores = answers
+    production, spent, stopped, afterward, scores = answers
     assert [row[:2] for row in production] == [("example-builder", "read_logs"), ("example-trainer", "load_orders")]
     assert [(owner, model, tokens / calls, round(dollars / calls, 6)) for owner, model, calls, tokens, dollars in spent] == [
         ("hooli", "example-small", 150, 0.003),
@@ -60,7 +60,7 @@ def test_questions(lake: str, spark: Spark) -> None:
         ("initech", "example-small", 600, 0.012),
     ]
     assert ("example-planner", "find_flight", "fate-below-min") in [row[:3] for row in stopped]
-    assert [(agent, tool, then) for agent, _, tool, then, _ in afterwards if then] == [  # the lake may end at a refusal
+    assert [(agent, tool, then) for agent, _, tool, then, _ in afterward if then] == [  # the lake may end at a refusal
         ("example-builder", "clean_up", "edit_source"),
         ("example-trainer", "discard_edits", "plot"),
     ]

@@ -38,7 +38,7 @@ def add_tensors(out: gguf.GGUFWriter, config: Any, safetensors: bytes) -> None:
         begin, end = tensor["data_offsets"]
         halves = np.frombuffer(safetensors[start + begin : start + end], np.uint16)
         x = (halves.astype(np.uint32) << 16).view(np.float32).reshape(tensor["shape"])
-        if n := heads.get(name.split(".")[-2]):  # llama.cpp rotates neighbours, and the hub's format the two halves of a head
+        if n := heads.get(name.split(".")[-2]):  # llama.cpp rotates neighbors, and the hub's format the two halves of a head
             x = x.reshape(n, 2, -1, x.shape[1]).swapaxes(1, 2).reshape(x.shape)
         out.add_tensor(renamed, x if x.ndim == 1 else x.astype(np.float16))
 

@@ -33,7 +33,7 @@ tests=$(grep -v '^e2e \./test/e2e ' <<<"$tests") # these are run apart, and not 
 packages=$(awk -v tier="$tier" '$1 == tier && !seen[$2]++ { print $2 }' <<<"$tests")
 [ -n "$packages" ] || { echo "there is no test in the tier $tier" >&2; exit 1; }
 
-# `make lint` runs vet. Here, it would analyse all dependencies, once for each way in which they are compiled.
+# `make lint` runs vet. Here, it would analyze all dependencies, once for each way in which they are compiled.
 run() { "$GO" test -vet off "$@"; }
 
 # shellcheck disable=SC2086 # $packages is a list

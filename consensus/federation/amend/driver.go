@@ -130,7 +130,7 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *fsm.DocumentStep) (delay tim
 // propose returns the delay until the next poll.
 func (d *Driver) propose(raft Raft, f *Federation, s *fsm.DocumentStep, document []byte) time.Duration {
 	if d.repeatsLast(s) {
-		d.Log.Warn("this region cannot take the next step towards a new federation document: check that all regions run the same release", "step", stepName(s))
+		d.Log.Warn("this region cannot take the next step toward a new federation document: check that all regions run the same release", "step", stepName(s))
 		return time.Minute
 	}
 	if err := f.Sign(s, d.CosignKey); err != nil {
@@ -138,11 +138,11 @@ func (d *Driver) propose(raft Raft, f *Federation, s *fsm.DocumentStep, document
 		return IdleInterval
 	}
 	if err := raft.StepDocument(s, document); err != nil {
-		d.Log.Debug("cannot take a step towards the next federation document", "step", s.Step, "error", err)
+		d.Log.Debug("cannot take a step toward the next federation document", "step", s.Step, "error", err)
 		return IdleInterval
 	}
 	d.lastStep = stepName(s)
-	d.Log.Info("this region took a step towards the next federation document", "step", s.Step, "version", s.Version, "round", s.Round)
+	d.Log.Info("this region took a step toward the next federation document", "step", s.Step, "version", s.Version, "round", s.Round)
 	return busyInterval / 10
 }
 

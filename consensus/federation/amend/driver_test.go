@@ -164,7 +164,7 @@ func TestBootstrapAtALaterVersion(t *testing.T) {
 
 func removeFifth(d *federation.Document) { d.Regions = d.Regions[:4] }
 
-// byzantineDecidesRemoval makes the liar d show the decision to remove e. Afterwards, d and e are offline.
+// byzantineDecidesRemoval makes the liar d show the decision to remove e. Afterward, d and e are offline.
 func byzantineDecidesRemoval(t *testing.T, c *cluster) *fsmtest.Federation {
 	t.Helper()
 	liar, leaver := c.regions["d"], c.regions["e"]

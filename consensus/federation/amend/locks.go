@@ -203,7 +203,7 @@ func (h *handover) add(r fsm.LockReport) {
 // enough returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those of the document with
 // fewer regions, so the honest regions that stay can always reach them. In a handover to version v, that covers every certificate:
 //
-//   - For a certificate of v-1, the quorum includes an honest region that voted for it, and reported afterwards.
+//   - For a certificate of v-1, the quorum includes an honest region that voted for it, and reported afterward.
 //   - For an older one, one of the f+1 complete reports is honest, and has a lock that extends it.
 func (h *handover) enough(reports, complete int) bool {
 	n := min(len(h.before.Regions), len(h.doc.Regions))

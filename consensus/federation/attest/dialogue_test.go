@@ -339,7 +339,7 @@ func (d *dialogue) replay(f []string) {
 	d.w.say("%d messages came again", count)
 }
 
-// retired to=NODE delivers all earlier messages again, labelled with the previous document.
+// retired to=NODE delivers all earlier messages again, labeled with the previous document.
 func (d *dialogue) retired(f []string) {
 	n := d.node(arg(f, "to"))
 	for _, p := range slices.Clone(d.w.sent) {

@@ -209,7 +209,7 @@ func TestWitnessFails(t *testing.T) {
 	}
 	s.answer, w.all[0].known = nil, 0
 	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(seal.Body())) != 1 {
-		t.Errorf("afterwards: %v", err)
+		t.Errorf("afterward: %v", err)
 	}
 }
 

@@ -19,7 +19,7 @@ import sys
 CASES = {
     "members": None,
     "no-reports": "contradiction",  # regions do not take over locks
-    "early-reports": "contradiction",  # regions report when they commit, and still vote afterwards
+    "early-reports": "contradiction",  # regions report when they commit, and still vote afterward
     "few-reports": "contradiction",  # one report less is enough
     "old-quorum": "stall",  # the quorum is that of the previous version, also if a region leaves
 }

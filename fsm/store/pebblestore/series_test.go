@@ -204,7 +204,7 @@ func (f countedFile) Close() error {
 	return f.File.Close()
 }
 
-// TestOpenSegmentsAreLimited reads more segments than may be open, forwards and backwards.
+// TestOpenSegmentsAreLimited reads more segments than may be open, forwards and backward.
 func TestOpenSegmentsAreLimited(t *testing.T) {
 	fs := &countingFS{FS: vfs.NewMem()}
 	st, err := pebblestore.Open("/state", options(fs).WithSegments(100))

@@ -55,7 +55,7 @@ func runModel(t *testing.T, b Backend) {
 	}
 }
 
-// drawKey draws from few keys, so that writes often have the same key or neighbouring ones.
+// drawKey draws from few keys, so that writes often have the same key or neighboring ones.
 func drawKey(t *rapid.T, label string) string {
 	return rapid.StringMatching(`[a\x00\x{7f}]{1,3}`).Draw(t, label)
 }

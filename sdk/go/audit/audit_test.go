@@ -368,8 +368,8 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 			lines := strings.SplitAfter(string(s.newest), "\n")
 			s.newest = []byte(strings.Join(lines[:len(lines)-2], ""))
 		}, "the newest certificate"},
-		"no note at all":               {func(_ *testing.T, s *served) { s.newest = []byte("hello\n") }, "the node's checkpoint"},
-		"a certificate of a neighbour": {func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" }) }, `belongs to "test/b"`},
+		"no note at all":              {func(_ *testing.T, s *served) { s.newest = []byte("hello\n") }, "the node's checkpoint"},
+		"a certificate of a neighbor": {func(t *testing.T, s *served) { s.resign(t, 1, func(c *checkpoint.Checkpoint) { c.Origin = "test/b" }) }, `belongs to "test/b"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -23,7 +23,7 @@ type Action struct {
 
 	Task     string // chooses the tier of the budget, such as analyze; default: transform
 	Tokens   int64  // to charge to the budget
-	Resource string // compute resource that the action needs a licence for, such as gpu
+	Resource string // compute resource that the action needs a license for, such as gpu
 	Units    int64  // of that resource
 	Approval string // [Grant.Call] of a person's approval, if a rule requires one
 }
@@ -44,7 +44,7 @@ func (a Action) data() map[string]any {
 	data := map[string]any{"operation": a.Operation, "operation_type": cmp.Or(a.Type, "execute"), "intent": a.Operation,
 		"input": a.Input, "meta": map[string]any{"description": a.Description}}
 	if a.Effects != nil {
-		data["effects"] = membersOf(effect.Normalise(a.Effects))
+		data["effects"] = membersOf(effect.Normalize(a.Effects))
 	}
 	if a.Task != "" {
 		data["task"] = a.Task

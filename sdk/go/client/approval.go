@@ -36,7 +36,7 @@ func (g Grant) Payload() (*Payload, error) {
 	case g.Until.IsZero():
 		return nil, errors.New("approve a call: Until is not set")
 	default:
-		members["effects"], members["until"], members["once"] = membersOf(effect.Normalise(g.Effects)), g.Until.UnixMilli(), g.Once
+		members["effects"], members["until"], members["once"] = membersOf(effect.Normalize(g.Effects)), g.Until.UnixMilli(), g.Once
 	}
 	data, err := pci.FromGo(members)
 	if err != nil {

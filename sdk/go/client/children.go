@@ -45,12 +45,12 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 		}
 	}
 	for _, child := range children {
-		tree.Children = append(tree.Children, summarise(child, refused))
+		tree.Children = append(tree.Children, summarize(child, refused))
 	}
 	return tree, nil
 }
 
-func summarise(child Child, refused []Entry) ChildSummary {
+func summarize(child Child, refused []Entry) ChildSummary {
 	c, anchored := ChildSummary{Child: child}, map[string]int64{} // index of the last anchor, by region
 	for _, a := range c.Anchors {
 		region, _, _ := strings.Cut(strings.TrimPrefix(a.Origin, c.Federation+"/"), "/")

@@ -337,8 +337,8 @@ func TestPaths(t *testing.T) {
 		"/base/v1/market?consistency=stale":                            func() error { _, err := c.Market(ctx); return err },
 		"/base/v1/market/holders/a%2Fb?consistency=stale":              func() error { _, err := c.Holder(ctx, "a/b"); return err },
 		"/base/v1/market/holders?after=x&consistency=stale&limit=2":    func() error { _, err := c.Holders(ctx, "x", 2); return err },
-		"/base/v1/market/licences/7?consistency=stale":                 func() error { _, err := c.Licence(ctx, 7); return err },
-		"/base/v1/market/licences?consistency=stale&from=7&limit=2":    func() error { _, err := c.Licences(ctx, 7, 2); return err },
+		"/base/v1/market/licenses/7?consistency=stale":                 func() error { _, err := c.License(ctx, 7); return err },
+		"/base/v1/market/licenses?consistency=stale&from=7&limit=2":    func() error { _, err := c.Licenses(ctx, 7, 2); return err },
 		"/base/v1/market/epochs?before=9&consistency=stale":            func() error { _, err := c.Epochs(ctx, 9, 0); return err },
 		"/base/v1/policy?consistency=stale":                            func() error { _, err := c.Policy(ctx); return err },
 		"/base/v1/federation?consistency=stale":                        func() error { _, err := c.Federation(ctx); return err },
@@ -375,7 +375,7 @@ func TestConfig(t *testing.T) {
 		"a query":     {client.Config{URLs: []string{"http://x/?a=b"}}, "without"},
 		"a user":      {client.Config{URLs: []string{"http://u:p@x"}}, "without user"},
 		"a password":  {client.Config{URLs: []string{"http://u:p@x"}}, "u:xxxxx@x"},
-		"backwards":   {client.Config{URLs: []string{"http://x"}, BackoffMin: time.Hour}, "BackoffMin"},
+		"backward":    {client.Config{URLs: []string{"http://x"}, BackoffMin: time.Hour}, "BackoffMin"},
 	} {
 		if _, err := client.New(c.cfg); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want %q", name, err, c.says)

@@ -12,7 +12,7 @@ import (
 func (c *Client) Judge(ctx context.Context, q Question) (*Decision, error) {
 	body, err := json.Marshal(q)
 	if err != nil {
-		return nil, fmt.Errorf("ask for a judgement: data is not JSON: %w", err)
+		return nil, fmt.Errorf("ask for a judgment: data is not JSON: %w", err)
 	}
-	return read[Decision](ctx, c, "ask for a judgement", request{method: http.MethodPost, path: "/v1/judgements", contentType: MediaJSON, body: body})
+	return read[Decision](ctx, c, "ask for a judgment", request{method: http.MethodPost, path: "/v1/judgments", contentType: MediaJSON, body: body})
 }

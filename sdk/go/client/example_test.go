@@ -77,7 +77,7 @@ func ExampleRecorder_Flush() {
 
 	crawl := must(c.OpenSession(ctx, "crawl-3", client.Sender{Key: must(pci.GenerateKey()), AgentID: "crawler"}))
 	for page := range 100 {
-		action := client.Action{Operation: "read a page", Type: "read", Input: map[string]any{"page": page}, Description: "Reads the catalogue."}
+		action := client.Action{Operation: "read a page", Type: "read", Input: map[string]any{"page": page}, Description: "Reads the catalog."}
 		must(0, crawl.Add(client.Finished{Action: action, Took: 20 * time.Millisecond}))
 	}
 	decisions := must(crawl.Flush(ctx)) // after an error, call Flush again: no action is recorded twice

@@ -23,15 +23,15 @@ func (c *Client) Holders(ctx context.Context, after string, limit int) (*Holders
 	return get[Holders](ctx, c, "list the holders", "/v1/market/holders", query("after", after, "limit", number(limit)))
 }
 
-// Licence returns a licence by its number. The error matches [ErrNotFound] if there is none.
-func (c *Client) Licence(ctx context.Context, number int64) (*Licence, error) {
+// License returns a license by its number. The error matches [ErrNotFound] if there is none.
+func (c *Client) License(ctx context.Context, number int64) (*License, error) {
 	text := strconv.FormatInt(number, 10)
-	return get[Licence](ctx, c, "read licence "+text, "/v1/market/licences/"+text, nil)
+	return get[License](ctx, c, "read license "+text, "/v1/market/licenses/"+text, nil)
 }
 
-// Licences returns at most limit licences, beginning with a number. A limit of 0 means the node's default.
-func (c *Client) Licences(ctx context.Context, from int64, limit int) (*Licences, error) {
-	return get[Licences](ctx, c, "list the licences", "/v1/market/licences", query("from", number(from), "limit", number(limit)))
+// Licenses returns at most limit licenses, beginning with a number. A limit of 0 means the node's default.
+func (c *Client) Licenses(ctx context.Context, from int64, limit int) (*Licenses, error) {
+	return get[Licenses](ctx, c, "list the licenses", "/v1/market/licenses", query("from", number(from), "limit", number(limit)))
 }
 
 // Epochs returns at most limit settlements before an epoch, newest first. If before is 0, it begins with the newest.

@@ -184,7 +184,7 @@ func (r *Recorder) Flush(ctx context.Context) (decisions []ProofResult, err erro
 	return decisions, err
 }
 
-// Close records what was added, and ends the session. Nothing can be recorded in it afterwards.
+// Close records what was added, and ends the session. Nothing can be recorded in it afterward.
 func (r *Recorder) Close(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -64,8 +64,8 @@ type (
 	Lanes              = wire.Lanes
 	LedgerStatus       = wire.LedgerStatus
 	Latency            = wire.Latency
-	Licence            = wire.Licence
-	Licences           = wire.Licences
+	License            = wire.License
+	Licenses           = wire.Licenses
 	LocalEvent         = wire.LocalEvent
 	Market             = wire.Market
 	MarketResource     = wire.MarketResource
@@ -174,7 +174,7 @@ const (
 	GateClaims          = wire.GateClaims
 	GateFATE            = wire.GateFATE
 	GateGini            = wire.GateGini
-	GateLicence         = wire.GateLicence
+	GateLicense         = wire.GateLicense
 	GateMarket          = wire.GateMarket
 	GateNTU             = wire.GateNTU
 	GateProof           = wire.GateProof

@@ -122,22 +122,22 @@ func Pay(owner string, micro int64) Action {
 	return Action{Name: fsm.ActionMarketPay, Data: map[string]any{"to": owner, "amount_micro": micro}}
 }
 
-// Issue gets a licence for free units of a resource, and declares the price at which anybody may buy it.
+// Issue gets a license for free units of a resource, and declares the price at which anybody may buy it.
 func Issue(resource string, units, priceMicro int64) Action {
 	return Action{Name: fsm.ActionMarketIssue, Data: map[string]any{"resource": resource, "quantity": units, "price_micro": priceMicro}}
 }
 
-// Reassess declares the price of a licence again.
-func Reassess(licence, priceMicro int64) Action {
-	return Action{Name: fsm.ActionMarketReassess, Data: map[string]any{"licence": licence, "price_micro": priceMicro}}
+// Reassess declares the price of a license again.
+func Reassess(license, priceMicro int64) Action {
+	return Action{Name: fsm.ActionMarketReassess, Data: map[string]any{"license": license, "price_micro": priceMicro}}
 }
 
-// Buy buys a licence for at most limitMicro, and declares its new price.
-func Buy(licence, limitMicro, priceMicro int64) Action {
-	return Action{Name: fsm.ActionMarketBuy, Data: map[string]any{"licence": licence, "limit_micro": limitMicro, "price_micro": priceMicro}}
+// Buy buys a license for at most limitMicro, and declares its new price.
+func Buy(license, limitMicro, priceMicro int64) Action {
+	return Action{Name: fsm.ActionMarketBuy, Data: map[string]any{"license": license, "limit_micro": limitMicro, "price_micro": priceMicro}}
 }
 
-// Release gives a licence back, without payment.
-func Release(licence int64) Action {
-	return Action{Name: fsm.ActionMarketRelease, Data: map[string]any{"licence": licence}}
+// Release gives a license back, without payment.
+func Release(license int64) Action {
+	return Action{Name: fsm.ActionMarketRelease, Data: map[string]any{"license": license}}
 }

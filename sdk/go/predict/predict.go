@@ -1,4 +1,4 @@
-// Package predict answers a [wire.Question] with a constitution. Nodes use it for POST /v1/judgements. Clients can use it on their own
+// Package predict answers a [wire.Question] with a constitution. Nodes use it for POST /v1/judgments. Clients can use it on their own
 // machine, if a text must stay there or no node can be reached. The result is the same. It decides nothing: only a region does.
 //
 // The caller must provide what only a region knows, as [AgentStatus]: the agent's record and approvals. The package does no I/O.

@@ -53,7 +53,7 @@ def test_import_loads_no_framework():
     assert not {"asyncio", "httpx", "pydantic", "langchain", "agents", "nacl"} & set(loaded)
 
 
-def test_every_kind_of_function_keeps_its_behaviour():
+def test_every_kind_of_function_keeps_its_behavior():
     class Shop:
         @bizra.tool
         def method(self, order: str, *, count: int = 2) -> int:

@@ -69,9 +69,9 @@ func Found(e *wire.Entry, gate wire.Gate) Finding {
 		return finding("tier _: _ tokens and _ s left", measured(r.Budget.Tier), measured(left.Tokens), measured(fmt.Sprintf("%.1f", float64(left.TimeMillis)/1000)))
 	case gate == wire.GateBudget && scored:
 		return finding("not exceeded")
-	case gate == wire.GateLicence && scored && e.Claims.Units > 0:
+	case gate == wire.GateLicense && scored && e.Claims.Units > 0:
 		return finding("the owner holds _", claimed(fmt.Sprint(e.Claims.Units, " ", e.Claims.Resource)))
-	case gate == wire.GateLicence && scored:
+	case gate == wire.GateLicense && scored:
 		return finding("none needed")
 	}
 	return nil

@@ -132,7 +132,7 @@ func kindOf(name string) Kind {
 	return Other
 }
 
-// ParseEvent reads an event. cli comes from the hook's command line. If it is "", ParseEvent recognises the CLI by the event's members.
+// ParseEvent reads an event. cli comes from the hook's command line. If it is "", ParseEvent recognizes the CLI by the event's members.
 //
 // The tool's input is read as strictly as a proof: repeated names and lone surrogates are errors. Every error matches [ErrEvent].
 // The event is never nil and has what could be read, so the caller can still deny a tool call with an invalid event.
@@ -156,7 +156,7 @@ func (e *Event) read(m members) error {
 		return err
 	}
 	if e.CLI == "" {
-		e.CLI = recognise(m)
+		e.CLI = recognize(m)
 	}
 	if e.Kind != BeforeTool && e.Kind != AfterTool {
 		return nil
@@ -200,8 +200,8 @@ func (e *Event) readNames(m members) error {
 	return errors.Join(errs...)
 }
 
-// recognise returns the CLI that sent an event, or "" if the event does not show it.
-func recognise(m members) string {
+// recognize returns the CLI that sent an event, or "" if the event does not show it.
+func recognize(m members) string {
 	name, _ := m.text("hook_event_name")
 	transcript, _ := m.text("transcript_path")
 	has := func(member string) bool { return m[member] != nil }

@@ -17,7 +17,7 @@ const (
 
 var probe = regexp.MustCompile(`^: bizra-doctor ([0-9A-Z]{26})$`)
 
-// ProbeCommand returns the shell command that [Event.Probe] recognises. The nonce must have 26 digits and capital letters.
+// ProbeCommand returns the shell command that [Event.Probe] recognizes. The nonce must have 26 digits and capital letters.
 func ProbeCommand(nonce string) string { return probeCommand + nonce }
 
 // ProbeAnswered reports whether a tool's result contains the hook's answer to a probe.

@@ -98,23 +98,23 @@ func TestCheckOfACLI(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		name, behaviour    string
+		name, behavior     string
 		installed, missing bool
 		governed           bool
 		how, says          string
 	}{
 		{name: "governed", installed: true, governed: true, how: Ran},
 		{name: "not installed", how: Ran, says: "settings lack the hook"},
-		{name: "hooks are off", behaviour: "disobedient", installed: true, how: Ran, says: "ignored the hook"},
-		{name: "it cannot start", behaviour: "broken", installed: true, governed: true, how: Read, says: "please log in"},
-		{name: "neither starts nor installed", behaviour: "broken", how: Read, says: "please log in"},
+		{name: "hooks are off", behavior: "disobedient", installed: true, how: Ran, says: "ignored the hook"},
+		{name: "it cannot start", behavior: "broken", installed: true, governed: true, how: Read, says: "please log in"},
+		{name: "neither starts nor installed", behavior: "broken", how: Read, says: "please log in"},
 		{name: "no program", installed: true, missing: true, governed: true, how: Read, says: "not found"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			home := t.TempDir()
 			t.Setenv("HOME", home)
 			t.Setenv("CLAUDE_CONFIG_DIR", "")
-			t.Setenv("FAKE_CLI", c.behaviour)
+			t.Setenv("FAKE_CLI", c.behavior)
 			t.Setenv("PATH", home+":/usr/bin:/bin")
 			h := agentcli.Hook{Env: agentcli.Env{Home: home}, Program: filepath.Join(home, "bizra-hook")}
 			for _, name := range []string{"claude", "bizra-hook"} {

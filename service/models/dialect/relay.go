@@ -77,7 +77,7 @@ func Relay(w http.ResponseWriter, from *http.Response, r *Request, judge Judge) 
 	case x.withheld:
 	case err == nil:
 		err = x.release()
-	case x.Started && x.Failure != nil: // agents recognise their backend's errors
+	case x.Started && x.Failure != nil: // agents recognize their backend's errors
 		_ = x.release() // the client may be gone
 	case x.Started:
 		x.held = [][]byte{errorEvent(r.API, "bizra: "+err.Error())}

@@ -136,7 +136,7 @@ func Parse(text []byte) (*Receipt, error) {
 	var key [ed25519.PublicKeySize]byte
 	if !pci.DecodeHex(key[:], r.Provider) || !bytes.Equal(text, r.encode(r.Signature)) ||
 		!ed25519.Verify(key[:], append([]byte(domain), r.encode(nil)...), r.Signature) {
-		return nil, errors.New("the provider did not sign this receipt, or it was changed afterwards")
+		return nil, errors.New("the provider did not sign this receipt, or it was changed afterward")
 	}
 	return r, nil
 }

@@ -325,7 +325,7 @@ func TestMemoryDoesNotGrowWithRows(t *testing.T) {
 	}
 }
 
-func TestS3MustHonourTheCondition(t *testing.T) {
+func TestS3MustHonorTheCondition(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	t.Setenv("AWS_ENDPOINT_URL", server.URL)

@@ -27,7 +27,7 @@ async function dress(page, look) {
   await page.emulateMediaFeatures([{ name: 'prefers-color-scheme', value: scheme }, { name: 'prefers-reduced-motion', value: 'reduce' }])
 }
 
-// accessible runs axe-core on a page in every colour scheme and size, and checks its width and its background.
+// accessible runs axe-core on a page in every color scheme and size, and checks its width and its background.
 async function accessible(page, name) {
   for (const look in looks) {
     await dress(page, look)

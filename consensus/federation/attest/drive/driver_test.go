@@ -207,7 +207,7 @@ func TestRegionCutOff(t *testing.T) {
 	})
 }
 
-// TestSlowOwnerLosesNothingThatCounts: while the owning goroutine is blocked, the queue of events stays bounded. Afterwards, the machine
+// TestSlowOwnerLosesNothingThatCounts: while the owning goroutine is blocked, the queue of events stays bounded. Afterward, the machine
 // knows everything that was applied.
 func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 	virtual(t, 4, true, func(t *testing.T, f *testFederation) {

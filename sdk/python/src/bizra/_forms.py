@@ -182,7 +182,7 @@ _PROOF = {
     "ntu": OrNull({"belief entropy potential": _float}),
     "ruling": OrNull({"approval decision": text(16), "approver": text(256), "effect": _EFFECT, "rule": text(64)}),
     "beyond?": {"limit value": INT},
-    "market?": {"lapsed revoked": Many(INT, 128), "licence": OrNull(INT), "paid_micro tax_micro": INT},
+    "market?": {"lapsed revoked": Many(INT, 128), "license": OrNull(INT), "paid_micro tax_micro": INT},
     "unlicensed?": {"asked held": INT, "owner": text(256), "resource": _RESOURCES},
 }
 OUTCOMES = {

@@ -50,7 +50,7 @@ const proofOutcome = object({
     does: token("read write delete run send"), what: token("files source edits code history secret personal data service system guard money message memory unknown"),
     where: token("project temporary cache home system local remote unknown"), labels, lost: bool, whole: bool }) })),
   beyond: optional(object(wholes("limit value"))),
-  market: optional(object({ ...all(list(whole, 128), "lapsed revoked"), licence: nullable(whole), ...wholes("paid_micro tax_micro") })),
+  market: optional(object({ ...all(list(whole, 128), "lapsed revoked"), license: nullable(whole), ...wholes("paid_micro tax_micro") })),
   unlicensed: optional(object({ ...wholes("asked held"), owner: text(256), resource: token(resources) })),
 });
 
